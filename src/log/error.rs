@@ -1,4 +1,4 @@
-//! What can go wrong in a log, as kinds that callers branch on.
+//! The log's error type, with the kinds that callers branch on.
 
 use std::fmt;
 use std::io;
@@ -7,39 +7,40 @@ use std::path::{Path, PathBuf};
 
 use corelog_base::{GroupId, Offset};
 
-/// Why an operation of the log failed.
+/// The reason why an operation of the log failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum Kind/*>ErrorKind*/ {
     /// The group is not in this core's log.
     NoSuchGroup,
     /// The group is already in this core's log.
     GroupExists,
-    /// The offset, index or time lies outside of what the log holds.
+    /// The offset, index or time lies outside the log.
     OutOfRange,
-    /// Bytes on disk are not what was written. `Error::range` names the offsets.
+    /// Bytes on disk differ from those written. [`Error::range`] has the affected offsets.
     Corrupt,
     /// A write or a flush of this core's log failed: nothing is appended until a restart.
     Fenced,
-    /// The disk is full or nearly so: refused before anything was written; try again later.
+    /// The disk is full or nearly so. Nothing was written, and the caller may retry later.
     DiskFull,
-    /// The budget of unsettled memory is used up: try again once `Event::Pressure(false)` came.
+    /// The memory budget for unsettled entries is used up. Retry after [`crate::Event::Pressure`]
+    /// reports `false`.
     Overloaded,
     /// One entry is larger than a journal frame can be.
     TooLarge,
     /// The log is closing.
     Closed,
-    /// The operating system refused; see `Error::source`.
+    /// A system call failed. `Error::source` has the cause.
     Io,
 }
 
-/// An error of this crate: its kind, what was tried, and on what.
+/// An error of the log: its kind, the operation that failed, and the group or file concerned.
 #[derive(Debug)]
 pub struct Error {
     pub kind: Kind,
-    /// A verb phrase, lower case: "read segment map".
+    /// The operation that failed, as a lower-case verb phrase: "read segment map".
     pub context: &'static str,
     pub group: Option<GroupId>,
-    /// With `Kind::Corrupt`: the offsets that cannot be read.
+    /// The offsets that cannot be read, if the kind is [`Kind::Corrupt`].
     pub range: Option<Range<Offset>>,
     pub path: Option<PathBuf>,
     source: Option<io::Error>,
@@ -57,26 +58,26 @@ impl Error {
         }
     }
 
-    /// A file is not there, which no later try changes.
+    /// Returns whether the cause is a missing file, so that retrying is pointless.
     pub fn is_missing(&self) -> bool {
         let source = self.source.as_ref();
         source.is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
-    /// Whether the disk has said that it has lost something.
-    pub(crate) fn is_lost(&self) -> bool {
+    /// Returns whether the cause is a missing file, or data that the disk reports as lost.
+    pub(crate) fn is_lost/*>is_data_loss*/(&self) -> bool {
         self.source.as_ref().is_some_and(is_lost)
     }
 
-    /// Names the failure that has fenced the log.
-    pub(crate) fn fenced(context: &'static str, why: &str) -> Self {
+    /// Creates a `Fenced` error that names the failure which fenced the log.
+    pub(crate) fn fenced(context: &'static str, reason: &str) -> Self {
         Self {
-            source: Some(io::Error::other(format!("{}: {why}", Kind::Fenced))),
+            source: Some(io::Error::other(format!("{}: {reason}", Kind::Fenced))),
             ..Self::new(Kind::Fenced, context)
         }
     }
 
-    /// An I/O error; out of space becomes `DiskFull`.
+    /// Wraps an I/O error as `Io`, or as `DiskFull` if space ran out.
     pub(crate) fn io(context: &'static str, path: &Path, source: io::Error) -> Self {
         let kind = if is_full(&source) {
             Kind::DiskFull
@@ -90,20 +91,21 @@ impl Error {
         }
     }
 
-    pub(crate) fn group(self, group: GroupId) -> Self {
+    pub(crate) fn group/*>with_group*/(self, group: GroupId) -> Self {
         Self {
             group: Some(group),
             ..self
         }
     }
 
-    pub(crate) fn at(self, path: &Path) -> Self {
+    pub(crate) fn at/*>with_path*/(self, path: &Path) -> Self {
         Self {
             path: Some(path.to_path_buf()),
             ..self
         }
     }
 
+    /// Creates a `Corrupt` error for a range of a group's offsets.
     pub(crate) fn corrupt(context: &'static str, group: GroupId, range: Range<Offset>) -> Self {
         Self {
             range: Some(range),
@@ -112,23 +114,27 @@ impl Error {
     }
 }
 
-/// Whether an error means that there is no room: back-pressure, not a fence.
-pub fn is_full(error: &io::Error) -> bool {
+/// Returns whether the disk is full or a quota is exceeded. Such an error causes back-pressure, and
+/// does not fence the log.
+pub fn is_full/*>is_out_of_space*/(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
     )
 }
 
-/// What Linux says of bytes that the disk or the file system has lost. A read with O_DIRECT gets the block layer's
-/// own code: ENODATA for a bad sector, EILSEQ for a wrong integrity sum, EREMOTEIO for an error of the device. Other
-/// reads get EIO. File systems say EBADMSG or EUCLEAN of what they find corrupt.
-const LOST: [i32; 6] = [5, 61, 84, 121, 74, 117];
+/// The Linux error numbers for data that the disk or the file system has lost.
+///
+/// A read with O_DIRECT gets the block layer's code: ENODATA (61) for a bad sector, EILSEQ (84) for
+/// a wrong integrity checksum, EREMOTEIO (121) for a device error. Other reads get EIO (5). File
+/// systems report corruption as EBADMSG (74) or EUCLEAN (117).
+const LOST/*>DATA_LOSS_ERRNOS*/: [i32; 6] = [5, 61, 84, 121, 74, 117];
 
-/// Whether an error says something of the file. Others pass: too many are open, or memory is short.
-pub(crate) fn is_lost(error: &io::Error) -> bool {
-    let is_known = |code| LOST.contains(&code);
-    error.kind() == io::ErrorKind::NotFound || error.raw_os_error().is_some_and(is_known)
+/// Returns whether an error means that a file or its data is lost. Other errors are transient, such
+/// as too many open files or a lack of memory.
+pub(crate) fn is_lost/*>is_data_loss*/(error: &io::Error) -> bool {
+    let is_loss_code = |code| LOST.contains(&code);
+    error.kind() == io::ErrorKind::NotFound || error.raw_os_error().is_some_and(is_loss_code)
 }
 
 impl fmt::Display for Kind {
@@ -148,8 +154,8 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Includes the system's error, because log lines and the fence keep only this text. The caller names the
-/// partition: a group's number means nothing to an operator.
+/// Includes the system's error, because log lines and the fence keep only this text. The caller
+/// names the partition, since a group id means nothing to an operator.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.context)?;
@@ -205,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_sector_is_told_apart_from_what_passes() {
+    fn a_bad_sector_is_told_apart_from_what_passes/*>a_bad_sector_is_data_loss_and_a_transient_error_is_not*/() {
         // ENODATA: a direct read of a bad sector. EIO: any other read of it.
         for code in [61, 5] {
             assert!(is_lost(&io::Error::from_raw_os_error(code)), "{code}");

@@ -1,16 +1,17 @@
-//! One core's log: the journal, the segments, and what is read from them.
+//! One core's log: the journal, the segments, and reads from them.
 //!
-//! Owns every byte under `DIR/journal` and `DIR/topics` (see `docs/internals/formats.md`, *Disk*). Each core
-//! has one [`Log`]; nothing in it crosses a thread but [`Share`], which
-//! a [`scan`] hands out at boot. `append` is synchronous and fills the pending journal frame; the
-//! log's own task writes frames, and [`Log::events`] says what became durable.
+//! Owns every byte under `DIR/journal` and `DIR/topics` (see *Disk* in
+//! `docs/internals/formats.md`). Each core has one [`Log`]. Nothing in it crosses a thread except
+//! [`Share`], which a [`scan`] hands out at startup. [`Log::append`] is synchronous, and fills the
+//! pending journal frame. The log's own task writes frames, and [`Log::events`] reports what has
+//! become durable. Committed entries are later *settled*: written to their partition's segments.
 //!
-//! It decides nothing about consensus, offsets or producers: it stores entries in the order in
-//! which it was told, and never acknowledges what is not as durable as asked.
+//! The log decides nothing about consensus, offsets or producers. It stores entries in the order of
+//! their appends, and never acknowledges one before it is as durable as its group requires.
 //!
-//! The folders, from the bottom up. Each uses only those before it:
+//! The modules, from the bottom up. Each uses only those before it:
 //!
-//! | folder | job |
+//! | module | job |
 //! |---|---|
 //! | `disk` | names of files, and durable steps on them |
 //! | `scheduler` | the pace of all background work on the disk |
@@ -20,7 +21,7 @@
 //! | `settle` | from the journal into segments; retention |
 //! | `compact` | compaction |
 //! | `repair` | the scrubber, and repair from other replicas |
-//! | `recovery` | the start |
+//! | `recovery` | restores the groups at startup |
 //! | `tools` | `verify`, `dump` and `salvage` on a stopped node |
 //! | `api` | the public methods of [`Log`] |
 

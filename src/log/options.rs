@@ -1,34 +1,38 @@
-//! What a log is told: budgets of a core, and the settings of a group.
+//! The configuration of a log: the budgets of a core, and the settings of a group.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Of one core's log.
+/// The directory, budgets and thresholds of one core's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Options {
-    /// The node's data directory; `journal/` and `topics/` are made inside.
+pub struct Options/*>LogOptions*/ {
+    /// The node's data directory, in which `journal/` and `topics/` are created.
     pub dir: PathBuf,
     pub journal: JournalOptions,
-    /// Entries in memory that are already settled, kept for consumers at the tail.
+    /// The memory budget for settled entries, which are cached for consumers at the end of the log.
     pub tail_cache_bytes_max: u64,
-    /// Entries in memory that are not settled yet. From half of it on the groups with the most are
-    /// settled; when it is used up, or `admit` refuses what does not fit into the rest of it,
-    /// `Event::Pressure(true)` is sent, and below 75 %, once there is room for what was refused,
-    /// `Pressure(false)`.
+    /// The memory budget for entries that are not settled yet.
+    ///
+    /// From half of it on, the largest groups are settled. [`crate::Event::Pressure`] reports
+    /// `true` when the budget is used up, or when [`crate::Log::admit`] refuses an append. It
+    /// reports `false` below 75 %, once the refused append fits.
     pub unsettled_bytes_max: u64,
-    /// Blocks of segments that were read from disk.
+    /// The memory budget for cached blocks of segments.
     pub block_cache_bytes_max: u64,
-    /// Appends are refused while the file system has less free than this plus what is unsettled.
+    /// The disk space to keep free. Appends are refused while less is free than this plus the
+    /// unsettled bytes.
     pub disk_reserve_bytes: u64,
-    /// A group with at least this much committed and unsettled, or a whole segment of it, is settled
-    /// in the background. Large, because a cycle costs two flushes whatever its size; memory is
-    /// bounded by `unsettled_bytes_max`.
+    /// The committed and unsettled bytes at which a group is settled in the background, unless its
+    /// segment size is lower.
+    ///
+    /// It is large, because a cycle costs two flushes whatever its size. `unsettled_bytes_max`
+    /// bounds the memory.
     pub settle_bytes: u64,
     pub bulk: BulkOptions,
-    /// Files of segments and maps that are kept open; at least 8.
+    /// The maximum number of open segment and map files. At least 8.
     pub segment_files_max: u32,
-    /// The table of keys while a group is compacted, 24 bytes a slot. Taken only meanwhile, and no
-    /// larger than the records to look at need.
+    /// The memory budget for compaction's key table, at 24 bytes per slot. The table exists only
+    /// during a pass, and is no larger than its records require.
     pub compaction_bytes_max: u64,
     pub scrub: ScrubOptions,
 }
@@ -51,15 +55,17 @@ impl Default for Options {
     }
 }
 
-/// When entries go around the journal, straight to their segment. That takes two flushes, one after the other, so a lone
-/// batch is durable sooner by way of the journal.
+/// The thresholds from which entries bypass the journal, and are written directly to their segment.
+///
+/// That takes two consecutive flushes, so a single batch is durable sooner through the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BulkOptions {
-    /// An entry with at least this much data is large.
+    /// The data size from which an entry counts as large.
     pub entry_bytes_min: u64,
-    /// Large entries go around the journal while a core gets more of them than this, in all its groups together.
+    /// The rate of large entries, over all groups of a core, above which they bypass the journal.
     pub bytes_per_second_min: u64,
-    /// They must be ahead of that rate by so many bytes.
+    /// The bytes by which large entries must be ahead of `bytes_per_second_min` before they bypass
+    /// the journal.
     pub bytes_ahead_min: u64,
 }
 
@@ -74,13 +80,13 @@ impl Default for BulkOptions {
     }
 }
 
-/// How old data is looked at for corruption.
+/// The pace at which the scrubber checks stored data for corruption.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ScrubOptions {
-    /// At most so much is read. 0 looks at nothing.
+    /// The scrubber's maximum read rate. 0 disables it.
     pub bytes_per_second: u64,
-    /// From the start of a pass to that of the next one, if the pass takes no longer.
-    pub every: Duration,
+    /// The time between the starts of two passes, unless a pass takes longer.
+    pub every/*>pass_interval*/: Duration,
 }
 
 impl Default for ScrubOptions {
@@ -92,17 +98,19 @@ impl Default for ScrubOptions {
     }
 }
 
-/// Of one core's journal.
+/// The file sizes and timing of one core's journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalOptions {
-    /// Each file's full size; a multiple of 1 MiB.
+    /// The full size of each file, a multiple of 1 MiB.
     pub file_bytes: u64,
-    /// At least 2. The journal takes at most `file_bytes * files_max` of the disk.
+    /// The maximum number of files, at least 2. The journal uses at most `file_bytes * files_max`
+    /// of the disk.
     pub files_max: u32,
-    /// How much of the first file is written with zeros before the first start is ready. The rest
-    /// follows in the background, ahead of use.
+    /// The part of a new file that is filled with zeros before use, which the first startup waits
+    /// for. The rest follows in the background.
     pub prewrite_bytes: u64,
-    /// After a flush with nothing behind it for this long, a seal frame is written.
+    /// The idle time after which a seal is written: an empty frame that confirms the flush of the
+    /// earlier ones.
     pub seal_after: Duration,
 }
 
@@ -118,51 +126,55 @@ impl Default for JournalOptions {
 }
 
 impl JournalOptions {
-    /// The largest data of one entry, in bytes: an entry lies in one frame, a frame in one file.
+    /// Returns the maximum data size of one entry. An entry must fit into one frame, and a frame
+    /// into one file.
     pub fn entry_bytes_max(&self) -> u64 {
         self.file_bytes / 4 * 3
     }
 }
 
-/// When an entry counts as persisted. Hard states are always flushed.
+/// The point at which an entry counts as persisted. Hard states are always flushed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Durability {
-    /// Flushed: power loss cannot take it.
+    /// The entry is flushed, and survives a power loss.
     #[default]
     Disk,
-    /// The direct write has completed: survives the process, not power loss.
+    /// The direct write has completed. The entry survives a crash of the process, but not a power
+    /// loss.
     Written,
-    /// In memory; written in the background.
+    /// The entry is in memory, and is written in the background.
     Memory,
 }
 
-/// Settings of one group; may change at any time.
+/// The storage settings of one group, which may change at any time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupConfig {
     pub durability: Durability,
-    /// A segment is rolled before it would exceed this (but a batch is never cut).
+    /// The size limit at which a segment is rolled. A batch is never split.
     pub segment_bytes_max: u64,
-    /// A segment is rolled when its first record is this old.
+    /// The age of its first record at which a segment is rolled.
     pub segment_age_max: Duration,
-    /// None keeps any amount.
+    /// The log size above which old segments are deleted. None is unlimited.
     pub retention_bytes: Option<u64>,
-    /// None keeps for ever.
+    /// The age at which segments are deleted. None keeps them for ever.
     pub retention_age: Option<Duration>,
-    /// None keeps every record of a key.
+    /// The settings of compaction, or None if the group is not compacted.
     pub compaction: Option<CompactionConfig>,
 }
 
-/// How a group is compacted.
+/// The settings for the compaction of one group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CompactionConfig {
-    /// A record stays at least this long.
+    /// The minimum age at which a record may be compacted (`min.compaction.lag.ms`).
     pub lag_min: Duration,
-    /// A record is looked at once it is this old, whatever the share of others; None is never.
+    /// The age at which a record is compacted whatever the dirty ratio (`max.compaction.lag.ms`).
+    /// None is unlimited.
     pub lag_max: Option<Duration>,
-    /// A pass begins when more than this share of the bytes was never looked at, in millionths.
+    /// The share of never compacted bytes above which a pass begins, in millionths
+    /// (`min.cleanable.dirty.ratio`).
     pub dirty_ppm_min: u32,
-    /// How long a tombstone, or the marker of a transaction of which nothing is left, stays after
-    /// the pass that found it.
+    /// The time that a tombstone, or the marker of a transaction without remaining records, is kept
+    /// after the pass that found it (`delete.retention.ms`).
     pub delete_retention: Duration,
 }
 

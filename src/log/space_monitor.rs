@@ -1,4 +1,4 @@
-//! The task that watches the free space of the disk, and how a start waits for space.
+//! Monitors the free disk space, and lets startup wait for space.
 
 use std::io;
 use std::path::Path;
@@ -14,91 +14,97 @@ use crate::scheduler::{Urgency, WorkKind};
 use crate::state::disk_status::Distance;
 use crate::{Error, JournalOptions, Kind, Log};
 
-/// How often the free space is looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The same while little is left above what is needed.
-const LOOK_EVERY_NEAR: Duration = Duration::from_millis(100);
-/// How often a disk that has refused a write is probed.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// All journals of a node together take at most one of so many parts of the file system.
-const JOURNALS_SHARE: u64 = 4;
-/// Journal files are no smaller than this, unless the options say so.
-const FILE_BYTES_LEAST: u64 = 4 << 20;
-/// A file system with less free than this is full.
-const FULL_BYTES: u64 = 16 << 20;
-/// A journal that waits for room this long says so in the log, again and again.
-const SAY_EVERY: Duration = Duration::from_secs(5);
+/// The time between two checks of the free space.
+const LOOK_EVERY/*>CHECK_INTERVAL*/: Duration = Duration::from_secs(1);
+/// The time between two checks while little space is left above the reserve.
+const LOOK_EVERY_NEAR/*>LOW_SPACE_CHECK_INTERVAL*/: Duration = Duration::from_millis(100);
+/// The time between two test writes to a disk that has run out of space.
+const PROBE_EVERY/*>PROBE_INTERVAL*/: Duration = Duration::from_secs(1);
+/// All journals of a node together use at most the file system's size divided by this.
+const JOURNALS_SHARE/*>JOURNAL_SPACE_DIVISOR*/: u64 = 4;
+/// The minimum size of a journal file, unless a smaller one is configured.
+const FILE_BYTES_LEAST/*>JOURNAL_FILE_BYTES_MIN*/: u64 = 4 << 20;
+/// The free space up to which startup considers a file system full.
+const FULL_BYTES/*>FULL_DISK_FREE_BYTES*/: u64 = 16 << 20;
+/// The time between two warnings that the journal is blocked, and before the first one.
+const SAY_EVERY/*>BLOCKED_WARNING_INTERVAL*/: Duration = Duration::from_secs(5);
+/// The time that startup waits on a full disk before it retries.
+const STARTUP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How large journal files are on a file system of this size, in bytes.
-pub(crate) fn fitting_file_bytes(options: &JournalOptions, total_bytes: u64, cores: u64) -> u64 {
+/// Returns the size of journal files on a file system of `total_bytes`. It is the configured size,
+/// or less on a small disk.
+pub(crate) fn fitting_file_bytes/*>journal_file_bytes_for_disk*/(options: &JournalOptions, total_bytes: u64, cores: u64) -> u64 {
     let files = cores.max(1) * u64::from(options.files_max);
     let share = total_bytes / JOURNALS_SHARE / files;
-    let whole = share >> 20 << 20;
-    whole
+    let rounded_to_mib = share >> 20 << 20;
+    rounded_to_mib
         .max(FILE_BYTES_LEAST.min(options.file_bytes))
         .min(options.file_bytes)
 }
 
-/// Watches the free space until the journal is closed: refuses appends before the disk is full,
-/// bounds the journal, and takes up work that stopped for lack of space. It runs from the first
-/// moment of a start, which may need room itself.
+/// Monitors the free space until the journal is closed or the log is fenced.
+///
+/// It stops appends before the disk is full, limits the journal's size, and resumes work that
+/// stalled for lack of space. It runs from the beginning of startup, which may need space itself.
 pub(crate) async fn monitor_space(log: Log) {
-    let mut waits: Option<Monotonic> = None;
-    let mut tried = Monotonic::default();
-    let mut probed = Monotonic::default();
+    let mut blocked_since: Option<Monotonic> = None;
+    let mut last_retry = Monotonic::default();
+    let mut last_probe = Monotonic::default();
     loop {
-        if log.with(|c| c.journal.is_closed() || c.disk.is_fenced()) {
+        if log.with(|core| core.journal.is_closed() || core.disk.is_fenced()) {
             return;
         }
-        let dir = log.with(|c| c.options.dir.clone());
-        let mut every = LOOK_EVERY;
+        let dir = log.with(|core| core.options.dir.clone());
+        let mut interval = LOOK_EVERY;
         match log.rt.space(&dir).await {
-            Ok(_) if log.with(|c| c.is_all_space_claimed()) => every = LOOK_EVERY_NEAR,
+            // A deletion of segments needs all free space, so no other work may resume.
+            Ok(_) if log.with(|core| core.is_all_space_claimed()) => interval = LOOK_EVERY_NEAR,
             Ok(space) => {
-                if log.rt.now().since(probed) >= PROBE_EVERY
-                    && let Some(bytes) = log.with(|c| c.probe_bytes(space))
+                if log.rt.now().since(last_probe) >= PROBE_EVERY
+                    && let Some(bytes) = log.with(|core| core.probe_bytes(space))
                 {
                     if probe(&log, &dir, bytes).await.is_ok() {
-                        log.with(|c| c.disk.note_probed());
+                        log.with(|core| core.disk.note_probed());
                     }
-                    probed = log.rt.now();
+                    last_probe = log.rt.now();
                 }
-                // Work that finds no room wakes this task, which must not start it again at once.
+                // Work that runs out of space wakes this task. Retrying it at once would spin.
                 let now = log.rt.now();
-                let again = now.since(tried) >= LOOK_EVERY_NEAR;
-                if again {
-                    tried = now;
+                let retries_stalled_work = now.since(last_retry) >= LOOK_EVERY_NEAR;
+                if retries_stalled_work {
+                    last_retry = now;
                 } else {
-                    every = LOOK_EVERY_NEAR;
+                    interval = LOOK_EVERY_NEAR;
                 }
-                let distance = log.with(|c| {
-                    c.disk.note_space(space);
-                    c.look_at(space.free_bytes, again)
+                let margin = log.with(|core| {
+                    core.disk.note_space(space);
+                    core.look_at(space.free_bytes, retries_stalled_work)
                 });
-                if distance == Distance::Near {
-                    every = LOOK_EVERY_NEAR;
+                if margin == Distance::Near {
+                    interval = LOOK_EVERY_NEAR;
                 }
-                if log.with(|c| c.is_tight(space.free_bytes)) {
+                if log.with(|core| core.is_tight(space.free_bytes)) {
                     FormerLog::set_all_aside(&log);
                 }
-                waits = say_waits(&log, waits, space);
+                blocked_since = say_waits(&log, blocked_since, space);
             }
-            Err(error) => tracing::warn!("look at the free space: {error}"),
+            Err(error) => tracing::warn!("could not measure the free disk space: {error}"),
         }
-        // A write may have been refused since the writer has looked at what waits.
-        if log.with(|c| c.journal.is_blocked() && c.overtake()) {
+        // The disk may have run out of space since the writer last checked the backlog.
+        if log.with(|core| core.journal.is_blocked() && core.overtake()) {
             log.wake.write.notify();
         }
         log.wake.grow.notify();
         log.wake.settle.notify();
         log.wake.release.notify();
-        // A notification only makes it look sooner.
-        let _ = timeout(&log.rt, every, log.wake.monitor.notified()).await;
+        // A notification only brings the next check forward.
+        let _ = timeout(&log.rt, interval, log.wake.monitor.notified()).await;
     }
 }
 
-/// Whether the disk takes a new file of this size. The file loses its name first, so a kill leaves an empty one at most.
-async fn probe(log: &Log, dir: &Path, bytes: u64) -> io::Result<()> {
+/// Tests whether the disk accepts a new file of this size. The file is unlinked first, so a crash
+/// leaves at most an empty one.
+async fn probe/*>probe_disk*/(log: &Log, dir: &Path, bytes: u64) -> io::Result<()> {
     let rt = &log.rt;
     let path = dir.join(format!(".space-probe-{}", rt.core().0));
     let file = open_or_create(rt, &path, true).await?;
@@ -109,27 +115,28 @@ async fn probe(log: &Log, dir: &Path, bytes: u64) -> io::Result<()> {
     write_zeros(&file, 0..bytes, &job).await
 }
 
-/// Says what the journal waits for once that has lasted; returns since when.
-fn say_waits(log: &Log, since: Option<Monotonic>, space: Space) -> Option<Monotonic> {
-    let why = log.with(|c| c.waits_for(space.free_bytes))?;
+/// Logs a warning if the journal has been blocked for [`SAY_EVERY`]. Returns the `since` for the
+/// next call, which is None while the journal is not blocked.
+fn say_waits/*>warn_if_journal_blocked*/(log: &Log, since: Option<Monotonic>, space: Space) -> Option<Monotonic> {
+    let reason = log.with(|c| c.waits_for(space.free_bytes))?;
     let now = log.rt.now();
     match since {
         Some(since) if now.since(since) < SAY_EVERY => Some(since),
         Some(_) => {
             let dir = log.with(|c| c.options.dir.clone());
             let core = log.rt.core().0;
-            tracing::warn!(core, "{}: the journal waits for {why}", dir.display());
+            tracing::warn!(core, "{}: the journal waits for {reason}", dir.display());
             Some(now)
         }
         None => Some(now),
     }
 }
 
-/// A start has met a full disk: says so and waits a moment, after which it may try again.
+/// Handles a full disk during startup: logs a warning and sleeps, after which the caller may retry.
 ///
 /// # Errors
-/// The same, if it is no lack of space that may pass: much is free, and the file system takes nothing,
-/// as without an inode.
+/// Returns `error` unless it is a lack of space that may pass. It is not if plenty of space is
+/// free, as on a file system without free inodes.
 pub(crate) async fn wait_for_space(
     rt: &Runtime,
     dir: &Path,
@@ -139,17 +146,17 @@ pub(crate) async fn wait_for_space(
     if error.kind != Kind::DiskFull {
         return Err(error);
     }
-    // A file system keeps some of it for itself.
-    let much = FULL_BYTES.max(2 * bytes);
+    // A file system needs some of its free space for itself, so allow a margin.
+    let plenty_bytes = FULL_BYTES.max(2 * bytes);
     let free_bytes = match rt.space(dir).await {
-        Ok(space) if space.free_bytes <= much => space.free_bytes,
+        Ok(space) if space.free_bytes <= plenty_bytes => space.free_bytes,
         _ => return Err(error),
     };
     tracing::warn!(
         "{}: the start waits for space: {free_bytes} bytes are free, and it needs {bytes}",
         dir.display()
     );
-    rt.sleep(SAY_EVERY / 5).await;
+    rt.sleep(STARTUP_RETRY_DELAY).await;
     Ok(())
 }
 

@@ -8,15 +8,17 @@ use corelog_base::{
     ProducerId, Term, TopicId,
 };
 
-/// A journal's identity: random, given at creation, never reused. Not a core.
+/// The identity of a journal. It is drawn at random, never reused, and independent of the core that
+/// owns the journal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct JournalId(pub u64);
 
-/// What became true in this core's log, in the order in which it did.
+/// A notification from a core's log to the broker. Events arrive in the order in which they
+/// occurred.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Event {
-    /// Every entry of the group up to `index` is as durable as the group's configuration asks.
-    /// `term` is that entry's: if it was cut off meanwhile, the event is stale.
+pub enum Event/*>LogEvent*/ {
+    /// The group's entries through `index` are as durable as its configuration requires. `term` is
+    /// that entry's term. The event is stale if the entry was truncated meanwhile.
     Persisted {
         group: GroupId,
         index: LogIndex,
@@ -28,46 +30,46 @@ pub enum Event {
         hard_state: HardState,
     },
     /// A write or flush failed: this core appends nothing more. Sent once.
-    Fenced { why: String },
-    /// True: stop reading connections. False: go on.
+    Fenced { why/*>reason*/: String },
+    /// Memory pressure has begun (true) or ended (false). Connections should not be read meanwhile.
     Pressure(bool),
-    /// Every entry up to `index` is in segments. Compaction of the Raft log may follow.
+    /// The entries through `index` are in segments. Compaction of the Raft log may follow.
     Settled { group: GroupId, index: LogIndex },
-    /// Bytes of this group on disk are not what was written; found by a read.
+    /// A read has found that the bytes of these offsets differ from those written.
     Corrupt {
         group: GroupId,
         range: Range<Offset>,
     },
-    /// The disk gives nothing for these offsets; found by a read, which has failed.
+    /// A read has failed, because the disk returns no data for these offsets.
     Unreadable {
         group: GroupId,
         range: Range<Offset>,
     },
 }
 
-/// Where a term begins in a group's log.
+/// The point at which a term begins in a group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TermStart {
     pub term: Term,
-    /// The index of its first entry.
+    /// The index of the term's first entry.
     pub index: LogIndex,
-    /// The group's offset before that entry.
+    /// The base offset of the term's first entry.
     pub offset: Offset,
 }
 
-/// A position in a group's log: up to and including `index`.
+/// The point in a group's log just after the entry at `index`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Position {
+pub struct Position/*>LogPosition*/ {
     pub index: LogIndex,
-    /// Of the entry at `index`; 0 at the very beginning.
+    /// The term of the entry at `index`, or 0 at the very beginning.
     pub term: Term,
     /// The group's offset after the entry at `index`.
     pub next_offset: Offset,
 }
 
 impl Position {
-    /// Up to and including this entry.
-    pub(crate) fn of(entry: &Entry) -> Self {
+    /// Returns the position just after `entry`.
+    pub(crate) fn of/*>after_entry*/(entry: &Entry) -> Self {
         Self {
             index: entry.index,
             term: entry.term,
@@ -76,64 +78,69 @@ impl Position {
     }
 }
 
-/// Producer state as of an index, encoded by `partition`; opaque here.
+/// The state of a partition's producers as of an index. The crate `partition` encodes it, and the
+/// log treats it as opaque.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
     pub index: LogIndex,
     pub data: Bytes,
 }
 
-/// Asked at each settle, on the log's core: the committed producer state of a group, as of an
-/// index that is at least the last one given to `Log::commit`... or older: restart replays the
-/// rest from `Checkpoint::index` on.
-pub trait Checkpoints: 'static {
+/// The callbacks through which settling and compaction get a group's producer and transaction state
+/// from its owner. They run on the log's core.
+pub trait Checkpoints/*>ProducerStateSource*/: 'static {
+    /// Returns the committed producer state, which each settle cycle stores. It may be older than
+    /// the commit index, because a restart replays the entries after [`Checkpoint::index`].
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint>;
 
-    /// Asked by compaction: aborted transactions of which records may lie in `from..upto`.
-    fn aborted(&self, group: GroupId, from: Offset, upto: Offset) -> Vec<AbortedRange>;
+    /// Returns the aborted transactions in memory that may have records in `from..end`, for
+    /// compaction.
+    fn aborted/*>aborted_transactions*/(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange>;
 
-    /// The files that were put aside and may tell of more such transactions, ascending. Each must be there, unless its
-    /// last marker lies below the log start or in a compacted segment.
-    fn aborted_aside(&self, _group: GroupId, _from: Offset, _upto: Offset) -> Vec<AsideFile> {
+    /// Returns the aside files that may list further aborted transactions in this range, in
+    /// ascending order. Each must exist, unless its last marker lies below the log start or in a
+    /// compacted segment.
+    fn aborted_aside/*>aside_files*/(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<AsideFile> {
         Vec::new()
     }
 
-    /// Reads what was put aside: the same as `aborted`.
-    fn read_aborted(&self, _aside: &[u8], _from: Offset, _upto: Offset) -> Vec<AbortedRange> {
+    /// Decodes an aside file, and returns its aborted transactions that may have records in this
+    /// range.
+    fn read_aborted/*>decode_aborted*/(&self, _aside: &[u8], _from: Offset, _end: Offset) -> Vec<AbortedRange> {
         Vec::new()
     }
 
-    /// Asked by compaction: what a producer that is known wrote last.
-    fn last_of(&self, group: GroupId, producer: ProducerId) -> Option<LastOf>;
+    /// Returns a producer's last write, for compaction, or None if the producer is unknown.
+    fn last_of/*>last_write_of*/(&self, group: GroupId, producer: ProducerId) -> Option<LastOf>;
 }
 
-/// Where the records of an aborted transaction lie.
+/// The offset range of an aborted transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AbortedRange {
     pub producer: ProducerId,
-    /// The first record.
+    /// The offset of the transaction's first record.
     pub first: Offset,
-    /// The marker.
+    /// The offset of the abort marker.
     pub last: Offset,
 }
 
-/// The end of what a producer wrote: compaction keeps the header of that batch.
+/// The last write of a producer. Compaction keeps the header of that batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LastOf {
+pub struct LastOf/*>LastProducerWrite*/ {
     pub epoch: ProducerEpoch,
-    /// Of its last record; None if only a marker has this epoch.
+    /// The offset of the producer's last record, or None if only a marker has this epoch.
     pub offset: Option<Offset>,
 }
 
-/// No producer state: for tests and tools.
-pub struct NoCheckpoints;
+/// A [`Checkpoints`] without any producers or transactions, for tests and tools.
+pub struct NoCheckpoints/*>NoProducerState*/;
 
 impl Checkpoints for NoCheckpoints {
     fn checkpoint(&self, _group: GroupId) -> Option<Checkpoint> {
         None
     }
 
-    fn aborted(&self, _group: GroupId, _from: Offset, _upto: Offset) -> Vec<AbortedRange> {
+    fn aborted(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<AbortedRange> {
         Vec::new()
     }
 
@@ -142,138 +149,159 @@ impl Checkpoints for NoCheckpoints {
     }
 }
 
-/// Entries that were lost to corruption: a lone replica answers 56 for their offsets.
+/// A range of entries that were lost to corruption. A sole replica responds to reads of their
+/// offsets with `KAFKA_STORAGE_ERROR` (56).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CorruptRange {
     /// The first index that is lost.
     pub first: LogIndex,
-    /// The last one, inclusive; `u64::MAX` if unknown: anything from `first` on may be.
+    /// The last lost index, inclusive. It is `u64::MAX` if anything from `first` on may be lost.
     pub last: LogIndex,
+    /// The first lost offset.
     pub base_offset: Offset,
-    /// Exclusive; `i64::MAX` if unknown.
+    /// The end of the lost offsets, exclusive, or `i64::MAX` if it is unknown.
     pub next_offset: Offset,
 }
 
-/// What is known of a group after a scan.
+/// The state of a group as the recovery scan has restored it from disk.
 #[derive(Clone, Debug)]
 pub struct RestoredGroup {
     pub group: GroupId,
     pub topic: TopicId,
     pub partition: PartitionIndex,
-    /// The journal that held it.
+    /// The journal in which the group was found.
     pub journal: JournalId,
     pub hard_state: HardState,
     pub start: LogStart,
-    /// Everything up to here is in segments.
+    /// The last entry that is in segments.
     pub settled: Position,
-    /// Entries after `settled`, contiguous unless `corruption` says otherwise.
+    /// The entries after `settled`. They are contiguous except for the ranges in `corruption`.
     pub entries: Vec<Entry>,
-    /// Every term since the log start, ascending.
+    /// The start of each term since the log start, in ascending order.
     pub terms: Vec<TermStart>,
     pub checkpoint: Option<Checkpoint>,
-    /// Not empty: appends are refused, the offsets in it are answered with `Kind::Corrupt`.
+    /// The ranges of lost entries. If there are any, appends are refused, and reads of their
+    /// offsets fail with [`crate::Kind::Corrupt`].
     pub corruption: Vec<CorruptRange>,
-    /// An earlier log of this replica was lost, and with it votes: see [`crate::Log::set_lost_state`].
+    /// This replica has lost an earlier log, and with it its votes. See
+    /// [`crate::Log::set_lost_state`].
     pub has_lost_state: bool,
-    /// The id of the replica whose log this is; 0 if version 0.1.0 made it before any partition had moved.
+    /// The id of the replica that owns this log. It is 0 if version 0.1.0 created the log before
+    /// any partition had moved.
     pub replica: u64,
-    /// The last entry with members that is known to be committed: its index and its data. None if they have
-    /// never changed.
+    /// The index and data of the last membership entry that is known to be committed. None if the
+    /// members have never changed.
     pub members: Option<(LogIndex, Bytes)>,
-    /// The highest log start that settled entries tell of, as far as they are known; 0 if none does. The process may
-    /// have ended before [`crate::Log::set_start`] was told, and no replica is given these entries again.
-    pub start_said: Offset,
-    /// The same for the offset below which a leader has permitted to compact.
-    pub bound_said: Offset,
+    /// The highest log start in the known settled entries, or 0.
+    ///
+    /// The process may have ended before it called [`crate::Log::set_start`], and these entries are
+    /// never applied again.
+    pub start_said/*>settled_log_start*/: Offset,
+    /// The highest offset below which a leader has permitted compaction in the known settled
+    /// entries, or 0.
+    pub bound_said/*>settled_compaction_bound*/: Offset,
 }
 
 impl RestoredGroup {
-    /// The last entry that the log holds.
+    /// Returns the position of the last entry in the log.
     pub fn last(&self) -> Position {
         self.entries.last().map_or(self.settled, Position::of)
     }
 }
 
-/// Sizes of one group.
+/// The size and offset range of one group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GroupStats {
-    /// In segments and unsettled memory together.
+    /// The size of the segments, plus the committed entries that are not settled yet.
     pub bytes: u64,
+    /// The log start offset.
     pub start: Offset,
     /// The offset after the last entry.
     pub end: Offset,
+    /// The number of segments.
     pub segments: u32,
 }
 
-/// What compaction has done on one core. Counters but for the last.
+/// The compaction statistics of one core. All fields but the last are counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CompactionStats {
-    /// Passes that were ended.
+    /// The number of completed passes.
     pub passes: u64,
-    /// Passes that were given up: a group that was trimmed or removed meanwhile, or an error.
+    /// The number of passes abandoned after an error, or because the group was trimmed or removed
+    /// meanwhile.
     pub given_up: u64,
     pub read_bytes: u64,
     pub written_bytes: u64,
-    /// Records that were left out.
+    /// The number of records that compaction has removed.
     pub removed_records: u64,
-    /// The longest that it held the core without letting others run.
+    /// The longest time that compaction has occupied the core without yielding, in microseconds.
     pub held_us_max: u64,
 }
 
-/// What the search for corruption has done on one core. Counters.
+/// The counters of one core's scrubber.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubStats {
-    /// Times that all was looked at.
+    /// The number of complete passes over all data.
     pub passes: u64,
     pub read_bytes: u64,
-    /// Chunks of segments, maps, and journals that were found corrupt. One that stays corrupt counts in each pass.
+    /// The number of segment chunks, maps and journals found corrupt. One that stays corrupt counts
+    /// in each pass.
     pub corrupt: u64,
-    /// Of these and of those that readers have found: pieces that were repaired.
+    /// The number of corrupt pieces that were repaired, whether the scrubber or a reader found
+    /// them.
     pub repaired: u64,
 }
 
-/// Figures of one core's log, for metrics. Counters grow from the start of the process.
+/// The metrics of one core's log. Counters grow from the start of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CoreStats {
+    /// The number of groups on this core.
     pub groups: u64,
     pub frames_written: u64,
     pub journal_bytes_written: u64,
+    /// The bytes written to segments after they went through the journal.
     pub settled_bytes_written: u64,
-    /// Written to segments around the journal.
+    /// The bytes written directly to segments, bypassing the journal.
     pub bulk_bytes_written: u64,
-    /// Writes around the journal that took earlier entries of the journal along. Their bytes count as settled.
+    /// The number of bulk runs that included earlier journaled entries. The bytes of those entries
+    /// count as settled.
     pub bulk_catch_ups: u64,
-    /// Truncations that cut off entries which were written around the journal.
+    /// The number of truncations that removed entries of a bulk run.
     pub bulk_truncations: u64,
+    /// The bytes of entries that were written to the journal again.
     pub carried_bytes: u64,
+    /// The memory of the entries that are not settled.
     pub unsettled_bytes: u64,
+    /// The memory of the settled entries that are still cached.
     pub tail_cache_bytes: u64,
     pub block_cache_bytes: u64,
     pub journal_files: u32,
     pub disk_reads: u64,
     pub compaction: CompactionStats,
     pub scrub: ScrubStats,
+    /// A write or flush has failed, and the log accepts no more appends.
     pub fenced: bool,
+    /// New records are refused for lack of space.
     pub disk_full: bool,
-    /// Not even the metadata finds room in the journal.
+    /// The journal has no space even for the metadata.
     pub lacks_headroom: bool,
-    /// Of the file system. 0 until it has been looked at.
+    /// The size of the file system, or 0 before the first measurement.
     pub disk_bytes: u64,
     pub disk_free_bytes: u64,
     pub disk_reserve_bytes: u64,
 }
 
-/// A file of aborted transactions, as a group's owner names it.
+/// The offset range covered by a file of aborted transactions, as the group's owner lists it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AsideFile {
-    /// The lowest offset that it tells of.
+    /// The lowest offset that the file covers.
     pub first: Offset,
-    /// The highest one, which is the file's name.
+    /// The highest offset that the file covers, which is also its name.
     pub last: Offset,
 }
 
 impl AsideFile {
-    /// The offsets that it tells of, without those below `from`.
+    /// Returns the offsets that the file covers, without those below `from`.
     pub(crate) fn offsets_from(self, from: Offset) -> Range<Offset> {
         self.first.max(from)..self.last.plus(1)
     }

@@ -13,9 +13,11 @@ use crate::state::group::Group;
 use crate::{CorruptRange, Error, GroupConfig, GroupStats, Kind, Log, Position, TermStart};
 
 impl Log {
-    /// Adds an empty group; synchronous, because nothing is promised before its first append is
-    /// persisted: a group that is missing after a crash is created again from metadata. Its folder
-    /// is made with its first segment, so that a partition that never settles costs no file.
+    /// Adds an empty group in memory.
+    ///
+    /// The call is synchronous, because nothing is promised before the first append is persisted. A
+    /// group that is missing after a crash is created again from the metadata. Its directory is
+    /// created with its first segment, so a partition that never settles costs no file.
     ///
     /// # Errors
     /// `GroupExists`, `Fenced`, `Closed`.
@@ -26,24 +28,26 @@ impl Log {
         partition: PartitionIndex,
         config: GroupConfig,
     ) -> Result<(), Error> {
-        self.with(|c| {
-            if c.disk.is_closing() {
+        self.with(|core| {
+            if core.disk.is_closing() {
                 return Err(Error::new(Kind::Closed, "create group").group(group));
             }
-            if c.disk.is_fenced() {
+            if core.disk.is_fenced() {
                 return Err(Error::new(Kind::Fenced, "create group").group(group));
             }
-            if c.groups.contains_key(&group) {
+            if core.groups.contains_key(&group) {
                 return Err(Error::new(Kind::GroupExists, "create group").group(group));
             }
-            c.groups
-                .insert(group, Group::new(&c.options.dir, topic, partition, config));
+            core.groups
+                .insert(group, Group::new(&core.options.dir, topic, partition, config));
             Ok(())
         })
     }
 
-    /// For a group that metadata knows, that the scan did not find, when
-    /// [`crate::Scan::is_incomplete`]: everything in it counts as corrupt.
+    /// Adds a group whose entire log counts as corrupt.
+    ///
+    /// This is for a group that is in the metadata, but that an
+    /// [incomplete](crate::Scan::is_incomplete) scan did not find.
     pub fn create_corrupt_group(
         &self,
         group: GroupId,
@@ -51,8 +55,8 @@ impl Log {
         partition: PartitionIndex,
     ) -> Result<(), Error> {
         self.create_group(group, topic, partition, GroupConfig::default())?;
-        self.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
+        self.with(|core| {
+            if let Some(state) = core.groups.get_mut(&group) {
                 state.corruption.push(CorruptRange {
                     first: LogIndex(1),
                     last: LogIndex(u64::MAX),
@@ -60,129 +64,145 @@ impl Log {
                     next_offset: Offset(i64::MAX),
                 });
             }
-            c.queue_record(group);
-            c.fill();
+            core.queue_record(group);
+            core.fill();
         });
         self.wake.write.notify();
         Ok(())
     }
 
-    /// Whether this replica may have voted and acknowledged what its log does not say, because an earlier
-    /// log was lost. Flushed before what is appended next. Unknown groups are ignored.
+    /// Records whether this replica has lost an earlier log, and with it votes and acknowledged
+    /// entries.
+    ///
+    /// The change is flushed before the next append. Unknown groups are ignored.
     pub fn set_lost_state(&self, group: GroupId, has_lost_state: bool) {
-        let is_new = self.with(|c| {
-            let Some(state) = c.groups.get_mut(&group) else {
+        let has_changed = self.with(|core| {
+            let Some(state) = core.groups.get_mut(&group) else {
                 return false;
             };
-            let is_new = state.has_lost_state != has_lost_state;
+            let has_changed = state.has_lost_state != has_lost_state;
             state.has_lost_state = has_lost_state;
-            if is_new {
-                c.queue_record(group);
-                c.fill();
+            if has_changed {
+                core.queue_record(group);
+                core.fill();
             }
-            is_new
+            has_changed
         });
-        if is_new {
+        if has_changed {
             self.wake.write.notify();
         }
-        if !has_lost_state && self.with(|c| c.forget_former(group)) {
+        // The log from before the last snapshot is only kept in place until the replica is
+        // repaired.
+        if !has_lost_state && self.with(|core| core.forget_former(group)) {
             FormerLog::new(self, group).set_aside_in_background();
         }
     }
 
-    /// Whose log this is, before anything is appended: see [`crate::RestoredGroup::replica`]. If another replica goes
-    /// on with a log, that is durable before anything that is appended afterwards.
+    /// Sets the id of the replica that owns the group's log. Call it before the first append.
+    ///
+    /// If another replica takes over an existing log, the new id is durable before any later
+    /// append. See [`crate::RestoredGroup::replica`].
     pub fn set_replica(&self, group: GroupId, replica: u64) {
-        let is_other = self.with(|c| {
-            let Some(state) = c.groups.get_mut(&group) else {
+        let is_taken_over = self.with(|core| {
+            let Some(state) = core.groups.get_mut(&group) else {
                 return false;
             };
-            let before = std::mem::replace(&mut state.replica, replica);
-            let is_other = before != 0 && before != replica;
-            if is_other {
-                c.queue_record(group);
-                c.fill();
+            let previous = std::mem::replace(&mut state.replica, replica);
+            let is_taken_over = previous != 0 && previous != replica;
+            if is_taken_over {
+                core.queue_record(group);
+                core.fill();
             }
-            is_other
+            is_taken_over
         });
-        if is_other {
+        if is_taken_over {
             self.wake.write.notify();
         }
     }
 
-    /// The members that another replica's log has said last, for a log that is rebuilt from a snapshot: see
-    /// [`crate::RestoredGroup::members`].
+    /// Adopts the latest Raft membership of another replica's log, unless the group has a newer
+    /// one.
+    ///
+    /// This is for a log that is rebuilt from a snapshot. See [`crate::RestoredGroup::members`].
     pub fn set_members(&self, group: GroupId, members: Option<(LogIndex, Bytes)>) {
-        self.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
+        self.with(|core| {
+            if let Some(state) = core.groups.get_mut(&group) {
                 state.members = state.members.take().max(members);
             }
         });
     }
 
-    /// A snapshot names members by an entry that this log may not have reached. If the log goes on without them, it never
-    /// will. From now on they count as of its last entry, so that any later one with members replaces them.
-    pub fn backdate_members(&self, group: GroupId, are_given_up: impl FnOnce(&Bytes) -> bool) {
-        self.with(|c| {
-            let Some(state) = c.groups.get_mut(&group) else {
+    /// Moves the index of the stored membership back to the last entry, if `is_abandoned` returns
+    /// true for that membership.
+    ///
+    /// A snapshot may bring a membership whose entry this log has not reached. If the log continues
+    /// without that membership, it never reaches the entry. After this call, any later membership
+    /// entry replaces it.
+    pub fn backdate_members(&self, group: GroupId, is_abandoned: impl FnOnce(&Bytes) -> bool) {
+        self.with(|core| {
+            let Some(state) = core.groups.get_mut(&group) else {
                 return;
             };
-            let last = state.last().index;
+            let last_index = state.last().index;
             if let Some((index, members)) = &mut state.members
-                && *index > last
-                && are_given_up(members)
+                && *index > last_index
+                && is_abandoned(members)
             {
-                *index = last;
-                c.queue_record(group);
-                c.fill();
+                *index = last_index;
+                core.queue_record(group);
+                core.fill();
             }
         });
         self.wake.write.notify();
     }
 
-    /// Settings of a group; unknown groups are ignored.
+    /// Replaces the settings of a group. Unknown groups are ignored.
     pub fn configure(&self, group: GroupId, config: GroupConfig) {
-        self.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
+        self.with(|core| {
+            if let Some(state) = core.groups.get_mut(&group) {
                 state.config = config;
             }
         });
     }
 
-    /// Where a group stands: the hot calls find it there without a look-up. None if it is not here.
+    /// Returns the group's slot in this core's table, which saves frequent calls a lookup by id.
+    /// Returns None if the group is unknown.
     pub fn slot(&self, group: GroupId) -> Option<Slot> {
-        self.with(|c| c.groups.slot(group))
+        self.with(|core| core.groups.slot(group))
     }
 
-    /// The term of an entry from the start's index minus one up to the last; None outside.
+    /// Returns the term of the entry at `index`. Terms are known from the entry before the log
+    /// start through the last entry.
     pub fn term_at(&self, group: GroupId, index: LogIndex) -> Option<Term> {
-        self.with(|c| c.groups.get(&group)?.term_at(index))
+        self.with(|core| core.groups.get(&group)?.term_at(index))
     }
 
-    /// Every term since the log start, ascending.
+    /// Returns where each term since the log start begins, in ascending order.
     pub fn terms(&self, group: GroupId) -> Vec<TermStart> {
-        self.with(|c| {
-            c.groups
+        self.with(|core| {
+            core.groups
                 .get(&group)
                 .map(|g| g.terms.clone())
                 .unwrap_or_default()
         })
     }
 
+    /// Returns the group's log start, which may not be flushed yet.
     pub fn log_start(&self, group: GroupId) -> Option<LogStart> {
-        self.with(|c| Some(c.groups.get(&group)?.start))
+        self.with(|core| Some(core.groups.get(&group)?.start))
     }
 
-    /// The last entry that was appended.
-    pub fn last(&self, group: GroupId) -> Option<Position> {
-        self.with(|c| c.groups.get(&group).map(Group::last))
+    /// Returns the position of the last appended entry, or None if the group is unknown.
+    pub fn last/*>last_position*/(&self, group: GroupId) -> Option<Position> {
+        self.with(|core| core.groups.get(&group).map(Group::last))
     }
 
-    pub fn stats(&self, group: GroupId) -> Option<GroupStats> {
-        self.with(|c| {
-            let state = c.groups.get(&group)?;
+    /// Returns the size and offset range of a group, or None if the group is unknown.
+    pub fn stats/*>group_stats*/(&self, group: GroupId) -> Option<GroupStats> {
+        self.with(|core| {
+            let state = core.groups.get(&group)?;
 
-            // A move shows its progress by these.
+            // Count the segments copied for a snapshot too, so that a reassignment shows progress.
             let copied = state.repair.copied_segments().iter();
             let copied_bytes: u64 = copied.map(|segment| segment.bytes).sum();
             Some(GroupStats {
@@ -194,28 +214,32 @@ impl Log {
         })
     }
 
-    /// Log lines use this name from now on. It is not stored.
+    /// Sets the name by which log lines refer to the group. The name is not stored on disk.
     pub fn set_name(&self, group: GroupId, name: String) {
-        self.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
+        self.with(|core| {
+            if let Some(state) = core.groups.get_mut(&group) {
                 state.name = Some(name.into());
             }
         });
     }
 
-    /// Everything below is in segments; 0 if the group is unknown.
-    pub fn settled_upto(&self, group: GroupId) -> Offset {
-        self.with(|c| {
-            let state = c.groups.get(&group);
+    /// Returns the offset below which all records are durable in segments, or 0 if the group is
+    /// unknown.
+    pub fn settled_upto/*>settled_end*/(&self, group: GroupId) -> Offset {
+        self.with(|core| {
+            let state = core.groups.get(&group);
             state.map_or(Offset(0), |g| g.flushed_settled().next_offset)
         })
     }
 
-    /// After the deletion committed, or a quorum has confirmed the records: drops the entries and unlinks the folder. Fine if the group is
-    /// unknown. Idempotent, and called again at boot for deletions that were cut short.
+    /// Drops a group's entries and deletes its directory.
+    ///
+    /// Call it after the deletion has committed, or after a quorum has confirmed the records. The
+    /// group may be unknown. The call is idempotent, and is repeated at startup for interrupted
+    /// deletions.
     ///
     /// # Errors
-    /// `Io` if the folder cannot be removed.
+    /// `Io` if the directory cannot be removed.
     pub async fn remove_group(
         &self,
         group: GroupId,
@@ -230,59 +254,64 @@ impl Log {
     }
 }
 
-/// Files that a group's owner stores beside its segments.
+/// Aside files: opaque files that a group's owner stores beside its segments.
 impl Log {
-    /// Durable when Ok. Replaces what has this name already. Only for a group with settled entries,
-    /// which has a folder.
+    /// Durably writes an aside file, replacing any file of the same name. The group must have
+    /// settled entries, so that its directory exists.
     ///
     /// # Errors
-    /// `NoSuchGroup`, or `Io`: nothing was put aside.
-    pub async fn put_aside(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
+    /// `NoSuchGroup` or `Io`: the file was not written.
+    pub async fn put_aside/*>write_aside_file*/(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
         AsideFiles::new(self, group).put(name, data).await
     }
 
-    /// The names of all that was put aside, ascending: [`Log::read_aside`] reads it.
+    /// Returns the names of a group's aside files in ascending order, for [`Log::read_aside`].
     ///
     /// # Errors
-    /// `Corrupt` if a file is missing that the owner names; `NoSuchGroup` or `Io`.
-    pub async fn aside(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
+    /// `Corrupt` if a file that the owner lists is missing; `NoSuchGroup` or `Io`.
+    pub async fn aside/*>list_aside_files*/(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
         AsideFiles::new(self, group).names().await
     }
 
-    /// Puts something aside for the log that is to take the group's place: see [`Log::begin_copy`].
+    /// Writes an aside file for the new log that a snapshot is about to install. See
+    /// [`Log::begin_copy`].
     ///
     /// # Errors
     /// As [`Log::put_aside`].
-    pub async fn copy_aside(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
+    pub async fn copy_aside/*>copy_aside_file*/(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
         AsideFiles::new(self, group)
             .put_for_snapshot(name, data)
             .await
     }
 
-    /// What was put aside under this name. None if it can't be read, and the name lies below the log start or in a
-    /// compacted segment: no record is left that it told of.
+    /// Returns the contents of an aside file.
+    ///
+    /// Returns None if the file is unreadable and no longer needed, because its name lies below the
+    /// log start or in a compacted segment.
     ///
     /// # Errors
-    /// `Corrupt` if the file is missing or corrupt: the broker is told. `OutOfRange` in its place if the owner names no
-    /// such file. `NoSuchGroup`, `Io`.
-    pub async fn read_aside(&self, group: GroupId, name: Offset) -> Result<Option<Bytes>, Error> {
+    /// `Corrupt` if the file is missing or corrupt, which is also reported to the broker.
+    /// `OutOfRange` instead if the owner lists no such file. `NoSuchGroup`, `Io`.
+    pub async fn read_aside/*>read_aside_file*/(&self, group: GroupId, name: Offset) -> Result<Option<Bytes>, Error> {
         AsideFiles::new(self, group).read(name).await
     }
 
-    /// Reads the files that tell of these offsets. The broker is told of each that is missing or corrupt.
+    /// Verifies the aside files that cover `offsets`, and reports each missing or corrupt one to
+    /// the broker.
     ///
     /// # Errors
     /// `Corrupt` for the first such file; `NoSuchGroup`, `Closed`, `Io`.
-    pub async fn check_aside(&self, group: GroupId, offsets: Range<Offset>) -> Result<(), Error> {
+    pub async fn check_aside/*>verify_aside_files*/(&self, group: GroupId, offsets: Range<Offset>) -> Result<(), Error> {
         AsideFiles::new(self, group).check(offsets).await
     }
 
-    /// Removes everything whose name is `upto` or below, and lies below the log start or in a compacted segment. What is
-    /// left after a failure goes with the next call, or with the group.
+    /// Removes the aside files named `through` or lower, if they lie below the log start or in a
+    /// compacted segment. Files that remain after a failure are removed by the next call, or with
+    /// the group.
     ///
     /// # Errors
     /// `NoSuchGroup` or `Io`.
-    pub async fn drop_aside(&self, group: GroupId, upto: Offset) -> Result<(), Error> {
-        AsideFiles::new(self, group).remove_through(upto).await
+    pub async fn drop_aside/*>remove_aside_files*/(&self, group: GroupId, through: Offset) -> Result<(), Error> {
+        AsideFiles::new(self, group).remove_through(through).await
     }
 }

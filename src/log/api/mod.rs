@@ -1,8 +1,8 @@
 //! The public methods of [`Log`](crate::Log), by subject.
 //!
-//! Each method states its contract. It answers from memory, or passes the work to the type that
-//! owns it. No other folder calls these methods. Those that the log's own tasks need too, such as
-//! `flush`, are in `state/handle.rs` with `events` and `close`.
+//! Each method states its contract. It works in memory, or passes the work to the type that owns
+//! it. No other module of this crate calls these methods. Methods that the log's own tasks also
+//! need, such as `flush`, are in `state/handle.rs` with `events` and `close`.
 
 mod groups;
 mod open;

@@ -12,9 +12,10 @@ use crate::tools::offline::Peeked;
 use crate::{Checkpoints, Error, JournalId, Log, Options, Share};
 
 impl Log {
-    /// Opens this core's journal, rewrites into it (flushed) what moved here from other journals,
-    /// and starts the log's tasks. When every core's `open` has returned, a changed placement may
-    /// be committed.
+    /// Opens this core's journal, and starts the log's tasks.
+    ///
+    /// Groups that have moved here from other journals are written to this journal and flushed.
+    /// Once `open` has returned on every core, a changed placement may be committed.
     pub fn open(
         rt: Runtime,
         options: Options,
@@ -24,7 +25,7 @@ impl Log {
         Box::pin(async move { open_log(rt, options, share, checkpoints).await })
     }
 
-    /// Flushes the log, and removes the mark from this core's journal.
+    /// Flushes the log, and removes the mark of an incomplete scan from this core's journal.
     ///
     /// The caller has created each group that this core lacked, as corrupt or with lost state. If
     /// their records can't be flushed, the mark stays and the result is still `Ok`.
@@ -35,16 +36,18 @@ impl Log {
         if !self.flush().await {
             return Ok(());
         }
-        let mark = self.with(|c| c.journal.dir().join(incomplete::MARK));
+        let mark = self.with(|core| core.journal.dir().join(incomplete::MARK));
         remove_folder(&self.rt, &mark).await
     }
 
-    /// What a start would find in these journals and in the segments, a log from which all of it can be read, and
-    /// [`crate::Scan::is_incomplete`]. Changes nothing on the disk, and the log takes no appends.
+    /// Recovers these journals and their segments in memory, without changing the disk.
+    ///
+    /// Returns the groups that startup would restore, a log that serves reads but no appends, and
+    /// [`crate::Scan::is_incomplete`].
     ///
     /// # Errors
-    /// `Io` if files cannot be read at all. Corruption is no error.
-    pub fn peek(
+    /// `Io` if files cannot be read at all. Corruption is not an error.
+    pub fn peek/*>open_read_only*/(
         rt: Runtime,
         options: Options,
         journals: &[JournalId],
@@ -52,26 +55,28 @@ impl Log {
         Box::pin(offline::peek(rt, options, journals))
     }
 
-    /// Puts all that is committed of a group into segments, however little it is.
+    /// Writes all committed entries of a group to segments, however few they are.
     ///
     /// # Errors
-    /// `Fenced` or `DiskFull`: it is not all there.
+    /// `Fenced` or `DiskFull`: some entries remain unsettled.
     pub fn settle_all(&self, group: GroupId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(offline::settle_all(self, group))
     }
 
-    /// Says of a corrupt log, which takes no entries any more, in which term its replica is and which members its
-    /// group has: see [`crate::RestoredGroup::members`]. Flushed before what is appended next.
-    pub fn amend(&self, group: GroupId, term: Term, members: (LogIndex, Bytes)) {
+    /// Stores a term and a membership for a corrupt log, which accepts no more entries, and clears
+    /// its vote.
+    ///
+    /// The change is flushed before the next append. See [`crate::RestoredGroup::members`].
+    pub fn amend/*>force_term_and_members*/(&self, group: GroupId, term: Term, members: (LogIndex, Bytes)) {
         self.forbid_batch_repair(group);
         self.set_members(group, Some(members));
-        self.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
+        self.with(|core| {
+            if let Some(state) = core.groups.get_mut(&group) {
                 state.hard_state.term = term;
                 state.hard_state.vote = 0;
             }
-            c.queue_record(group);
-            c.fill();
+            core.queue_record(group);
+            core.fill();
         });
         self.wake.write.notify();
     }

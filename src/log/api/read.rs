@@ -10,9 +10,11 @@ use crate::read::time_lookup::TimeLookup;
 use crate::{Entries, Error, Log, Read};
 
 impl Log {
-    /// Batches from the one that contains `from` (inclusive) up to `upto` (exclusive), at most
-    /// `bytes_max` bytes; with `first_whole` the first batch is returned even if it is larger. A filler comes only if it
-    /// reaches `upto`, and then alone.
+    /// Reads up to `bytes_max` bytes of batches, from the one that contains `from` up to `end`
+    /// (exclusive).
+    ///
+    /// With `at_least_one_batch`, the first batch is returned even if it exceeds the limit. A
+    /// mirror's filler batch is returned only if it reaches `end`, and then alone.
     ///
     /// # Errors
     /// `OutOfRange` if `from` is below the start or above the end; `Corrupt`; `NoSuchGroup`.
@@ -20,19 +22,19 @@ impl Log {
         &self,
         group: GroupId,
         from: Offset,
-        upto: Offset,
+        end: Offset,
         bytes_max: u32,
-        first_whole: bool,
+        at_least_one_batch: bool,
     ) -> Result<Read, Error> {
-        GroupReader::new(self, group).batches(from, upto, bytes_max, first_whole)
+        GroupReader::new(self, group).batches(from, end, bytes_max, at_least_one_batch)
     }
 
-    /// Entries `from` (inclusive) to `to` (exclusive), at most `bytes_max` but at least one.
+    /// Reads the Raft entries `from..to`, up to `bytes_max` bytes but at least one entry.
     ///
     /// # Errors
     /// `OutOfRange` if `from` is below the start's index or above the last; `Corrupt`;
     /// `NoSuchGroup`.
-    pub fn entries(
+    pub fn entries/*>read_entries*/(
         &self,
         group: GroupId,
         from: LogIndex,
@@ -42,16 +44,19 @@ impl Log {
         GroupReader::new(self, group).entries(from, to, bytes_max)
     }
 
-    /// The start at which `offset` is the first that may be read. Its index is at most `upto`, because
-    /// other replicas may need what follows. It is at or before the entry that holds the offset, as near as is known without reading from disk: exact in
-    /// memory, a mark of the newest or a corrupt segment, or the begin of an older one. None for an unknown
-    /// group or an offset outside of the log.
-    pub fn start_at(&self, group: GroupId, offset: Offset, upto: LogIndex) -> Option<LogStart> {
-        self.with(|c| c.start_at(group, offset, upto))
+    /// Computes the log start that would make `offset` the first readable record. Returns None for
+    /// an unknown group, or an offset outside the log.
+    ///
+    /// The index is at most `index_max`, because other replicas may need later entries. It is at or
+    /// before the entry that contains the offset, as close as is known without a disk read. That is
+    /// the entry itself in memory, an index mark in the newest or a corrupt segment, and otherwise
+    /// the beginning of the segment.
+    pub fn start_at/*>log_start_for*/(&self, group: GroupId, offset: Offset, index_max: LogIndex) -> Option<LogStart> {
+        self.with(|core| core.start_at(group, offset, index_max))
     }
 
-    /// The log's start, and the offset before the entry at its index: with these another log may
-    /// [`begin`](Log::install_snapshot) as this one does.
+    /// Returns the log start, and the base offset of the entry at its index. With these, another
+    /// replica can [install a snapshot](Log::install_snapshot) that begins where this log does.
     ///
     /// # Errors
     /// `NoSuchGroup`; `Corrupt` or `Io` if that entry cannot be read.
@@ -59,7 +64,8 @@ impl Log {
         GroupReader::new(self, group).offset_at_start().await
     }
 
-    /// The first record below `upto` whose timestamp is at least `time`, and that timestamp.
+    /// Returns the offset and timestamp of the first record below `end` whose timestamp is at least
+    /// `time`.
     ///
     /// # Errors
     /// `NoSuchGroup`, `Corrupt`, `Io`.
@@ -67,12 +73,13 @@ impl Log {
         &self,
         group: GroupId,
         time: TimestampMs,
-        upto: Offset,
+        end: Offset,
     ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
-        self.offset_at_time_within(group, time, Offset(0)..upto)
+        self.offset_at_time_within(group, time, Offset(0)..end)
     }
 
-    /// Searches as [`Log::offset_at_time`] does, among these offsets only.
+    /// Returns the offset and timestamp of the first record in `offsets` whose timestamp is at
+    /// least `time`. Fails as [`Log::offset_at_time`] does.
     pub fn offset_at_time_within(
         &self,
         group: GroupId,
@@ -86,19 +93,21 @@ impl Log {
         })
     }
 
-    /// The first record below `upto` with the largest timestamp.
+    /// Returns the offset and timestamp of the first record below `end` that has the largest
+    /// timestamp.
     ///
     /// # Errors
     /// `NoSuchGroup`, `Corrupt`, `Io`.
     pub fn max_timestamp(
         &self,
         group: GroupId,
-        upto: Offset,
+        end: Offset,
     ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
-        self.max_timestamp_within(group, Offset(0)..upto)
+        self.max_timestamp_within(group, Offset(0)..end)
     }
 
-    /// Searches as [`Log::max_timestamp`] does, among these offsets only.
+    /// Returns the offset and timestamp of the first record in `offsets` that has the largest
+    /// timestamp. Fails as [`Log::max_timestamp`] does.
     pub fn max_timestamp_within(
         &self,
         group: GroupId,

@@ -14,63 +14,72 @@ use crate::state::core::Core;
 use crate::{Checkpoint, CorruptBatch, Error, Hole, Log};
 
 impl Log {
-    /// Has the newest segment closed if some of these offsets are corrupt in it. A chunk's sum goes on from the bytes
-    /// that it should have, so whatever is added to a corrupt one can't be read either.
-    pub fn roll_corrupt(&self, group: GroupId, corrupt: &Range<Offset>) {
-        if self.with(|c| c.roll_corrupt(group, corrupt)) {
+    /// Schedules the newest segment to be sealed, if the `corrupt` offsets reach into it.
+    ///
+    /// A chunk's checksum continues from the bytes that the chunk should contain. So anything
+    /// appended to a corrupt chunk would be unreadable too.
+    pub fn roll_corrupt/*>roll_corrupt_segment*/(&self, group: GroupId, corrupt: &Range<Offset>) {
+        if self.with(|core| core.roll_corrupt(group, corrupt)) {
             self.wake.settle.notify();
         }
     }
 
-    /// Starts the scrubber. It runs until the log closes or fails. To be called once, when whoever hears of the log's
-    /// events knows all groups: what was found is not told again before the next pass.
+    /// Starts the scrubber, which runs until the log closes or fails.
+    ///
+    /// Call it once, after the receiver of the log's events has registered all groups. A finding is
+    /// not reported again before the next pass.
     pub fn start_scrubber(&self) {
-        if !self.with(|c| c.disk.is_closing()) {
+        if !self.with(|core| core.disk.is_closing()) {
             self.with(Core::tell_missing);
             self.wake.events.notify();
             self.start_work(WorkKind::Scrubbing, run_scrubber(self.clone()));
         }
     }
 
-    /// Whether the disk has all files of a group now, each as long as it must be. An open file or a cached map outlives
-    /// its name, so this looks at the folder. The broker hears of segments that are lost or too short.
+    /// Returns whether all files of a group exist with their required lengths, and reports missing
+    /// or short segments to the broker.
+    ///
+    /// This inspects the directory, because an open file or a cached map outlives its name.
     pub async fn has_all_files(&self, group: GroupId) -> bool {
         FileCheck::new(self, group).has_all_files().await
     }
 
-    /// What is corrupt of these offsets, as far as one segment has them: the one with the first.
+    /// Returns the corrupt byte ranges (holes) within `offsets`. Searches only the segment that
+    /// contains the first offset.
     ///
     /// # Errors
-    /// `NoSuchGroup`; `Corrupt` if the segment or its map is lost, `Io` if it has no file; `OutOfRange` if it went
-    /// meanwhile.
-    pub async fn holes(&self, group: GroupId, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
+    /// `NoSuchGroup`; `Corrupt` if the segment or its map is lost; `Io` if it has no file;
+    /// `OutOfRange` if it was deleted meanwhile.
+    pub async fn holes/*>find_holes*/(&self, group: GroupId, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
         BlockRepair::new(self, group).find_holes(offsets).await
     }
 
-    /// What another replica needs to fill a hole: bytes of the batch with the offset `from`, and of those behind
-    /// it, without the first `skip` of them. At most `bytes_max`; fewer if there are no more. Also what clients
-    /// have deleted, which shares chunks with what they have not. Nothing once its segment is gone. What the log
-    /// lacks since its snapshot comes from the one before.
+    /// Reads up to `bytes_max` raw bytes that another replica needs to repair a hole.
+    ///
+    /// The read begins `skip_bytes` after the start of the batch that contains `from`. It includes
+    /// records that clients have deleted, because these share chunks with live records. The result
+    /// is empty once the segment is deleted. Records from before the last snapshot are read from
+    /// the former log.
     ///
     /// # Errors
-    /// `OutOfRange` if `from` is not there yet; `Corrupt`; `Io`; `NoSuchGroup`.
+    /// `OutOfRange` if the log has not reached `from`; `Corrupt`; `Io`; `NoSuchGroup`.
     pub async fn read_for_repair(
         &self,
         group: GroupId,
         from: Offset,
-        skip: u64,
+        skip_bytes: u64,
         bytes_max: u32,
     ) -> Result<Bytes, Error> {
         BlockRepair::new(self, group)
-            .read_for_peer(from, skip, bytes_max)
+            .read_for_peer(from, skip_bytes, bytes_max)
             .await
     }
 
-    /// Where the segment ends that has this offset. If none has it, where the next one begins; behind the last one,
-    /// the largest offset that there is.
+    /// Returns the end (exclusive) of the segment that contains `offset`. If no segment does,
+    /// returns the base offset of the next one, or `i64::MAX` if none follows.
     pub fn segment_end(&self, group: GroupId, offset: Offset) -> Offset {
-        let end = self.with(|c| {
-            let state = c.groups.get(&group)?;
+        let end = self.with(|core| {
+            let state = core.groups.get(&group)?;
             let end = state
                 .segments
                 .holding(offset)
@@ -82,36 +91,45 @@ impl Log {
         end.unwrap_or(Offset(i64::MAX))
     }
 
-    /// Fills a hole. When this returns Ok, it is flushed.
+    /// Overwrites a corrupt range of a segment with `bytes` from another replica, and flushes it.
     ///
     /// # Errors
-    /// `Corrupt` if these bytes are not what was written there, and `OutOfRange` if the hole is not there any
-    /// more: nothing was written. `NoSuchGroup`, `Closed`, `DiskFull`, `Io`: it may still be corrupt. `Fenced`.
+    /// Nothing was written after `Corrupt` (the bytes are not the original ones) or `OutOfRange`
+    /// (the hole no longer exists). After `NoSuchGroup`, `Closed`, `DiskFull` or `Io`, the range
+    /// may still be corrupt. `Fenced`.
     pub async fn repair_hole(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
         BlockRepair::new(self, hole.group())
             .repair_hole(hole, bytes)
             .await
     }
 
-    /// The corrupt batches of a group that has no other corruption, ascending. Empty for any other group.
+    /// Returns the unsettled batches that are corrupt in the group's newest segment, in ascending
+    /// order. Returns none if the group has any other corruption.
     pub fn corrupt_batches(&self, group: GroupId) -> Vec<CorruptBatch> {
         PlacedBatchRepair::new(self, group).corrupt_batches()
     }
 
-    /// Takes sound copies of all [corrupt batches](Log::corrupt_batches), and the group is sound again. Its file is
-    /// written soon: a start before that finds them corrupt as before. False if these are not the batches, or if the
-    /// replica has given up its state for a snapshot.
+    /// Replaces all [corrupt batches](Log::corrupt_batches) with intact copies, which ends the
+    /// group's corruption.
+    ///
+    /// The file is rewritten in the background, and a restart before then finds the batches corrupt
+    /// again. Returns false if `entries` are not these batches, or if the replica has given up its
+    /// state for a snapshot.
     #[must_use]
     pub fn restore_batches(&self, group: GroupId, entries: &[Entry]) -> bool {
         PlacedBatchRepair::new(self, group).restore(entries)
     }
 
-    /// Settles all entries up to the last [corrupt batch](Log::corrupt_batches), so they must count as committed. Reads
-    /// of those batches are refused from then on, and the group takes appends again. Nothing is removed from the disk.
-    /// `checkpoint` must cover these entries. No other task runs between the change in memory and the return.
+    /// Accepts the loss of the [corrupt batches](Log::corrupt_batches), so that the group takes
+    /// appends again.
+    ///
+    /// All entries through the last such batch are settled, so they must count as committed, and
+    /// `checkpoint` must cover them. Reads of the batches are refused from then on. Nothing is
+    /// removed from the disk. No other task runs between the change in memory and the return.
     ///
     /// # Errors
-    /// `OutOfRange` if there is no such batch; `DiskFull`; `Io`. A later start may find the batches given up or not.
+    /// `OutOfRange` if there is no such batch; `DiskFull`; `Io`. After an error, a restart may or
+    /// may not find the batches given up.
     pub async fn give_up_batches(
         &self,
         group: GroupId,
@@ -122,7 +140,8 @@ impl Log {
             .await
     }
 
-    /// Compares a group's placed batches with memory, and says how many bytes that were. The settler repairs the file.
+    /// Compares the unsettled batches in the newest segment with their copies in memory, and
+    /// returns the number of bytes compared. The settler repairs any difference.
     ///
     /// # Errors
     /// `Corrupt` if the file differs or is gone; `Io`.
@@ -130,10 +149,12 @@ impl Log {
         PlacedBatchRepair::new(self, group).scrub().await
     }
 
-    /// The [corrupt batches](Log::corrupt_batches) of a group count as lost entries of the journal, also for later
-    /// starts: only a new log ends that. Flushed before what is appended next.
+    /// Turns a group's [corrupt batches](Log::corrupt_batches) into lost journal entries, so that
+    /// only a snapshot can repair the group.
+    ///
+    /// The change survives restarts, and is flushed before the next append.
     pub fn forbid_batch_repair(&self, group: GroupId) {
-        self.with(|c| c.drop_corrupt_batches(group));
+        self.with(|core| core.drop_corrupt_batches(group));
         self.wake.write.notify();
     }
 }

@@ -10,14 +10,16 @@ use crate::settle::rollover::roll_if_due;
 use crate::{Ages, Log};
 
 impl Log {
-    /// After the LogStart entry committed: reads below are refused at once; whole segments below
-    /// are deleted once the new start is flushed. One that does not go on is ignored.
-    pub fn set_start(&self, group: GroupId, start: LogStart) {
-        let flushed = self.with(|c| {
-            if !c.move_start(group, start) {
+    /// Advances the log start, after its `LogStart` entry has committed.
+    ///
+    /// Reads below it are refused at once. Segments entirely below it are deleted once the new
+    /// start is flushed. A start that does not advance is ignored.
+    pub fn set_start/*>advance_log_start*/(&self, group: GroupId, start: LogStart) {
+        let flushed = self.with(|core| {
+            if !core.move_start(group, start) {
                 return None;
             }
-            c.group_barrier(group)
+            core.group_barrier(group)
         });
         let Some(receiver) = flushed else {
             return;
@@ -26,29 +28,29 @@ impl Log {
         let log = self.clone();
         self.start(async move {
             if receiver.await.is_some() {
-                log.with(|c| c.apply_flushed_start(group, start));
+                log.with(|core| core.apply_flushed_start(group, start));
                 log.wake.settle.notify();
             }
         });
     }
 
-    /// Where the log starts after a crash, too; 0 if the group is unknown.
+    /// Returns the log start offset that survives a crash, or 0 if the group is unknown.
     pub fn flushed_start(&self, group: GroupId) -> Offset {
-        self.with(|c| {
-            let state = c.groups.get(&group);
+        self.with(|core| {
+            let state = core.groups.get(&group);
             state.map_or(Offset(0), |g| g.flushed_start.offset)
         })
     }
 
-    /// The size of the segments that end at or below `offset`.
+    /// Returns the total size of the segments that end at or below `offset`.
     pub fn bytes_below(&self, group: GroupId, offset: Offset) -> u64 {
         let is_below = |segment: &&SegmentMeta| {
             segment
                 .end
                 .is_some_and(|end| end.last.next_offset <= offset)
         };
-        self.with(|c| {
-            let segments = c
+        self.with(|core| {
+            let segments = core
                 .groups
                 .get(&group)
                 .into_iter()
@@ -57,45 +59,50 @@ impl Log {
         })
     }
 
-    /// The start that retention asks for, if it differs from the present one: the leader proposes
-    /// it. A newest segment that is due is closed on the way, for the next time.
-    pub fn retention(&self, group: GroupId, ages: &Ages) -> Option<LogStart> {
+    /// Returns the log start that retention requires, if it differs from the current one. The
+    /// leader proposes it.
+    ///
+    /// Also rolls the newest segment if it is due, so that a later check can delete it.
+    pub fn retention/*>check_retention*/(&self, group: GroupId, ages: &Ages) -> Option<LogStart> {
         roll_if_due(self, group, ages.now);
-        let (found, loads, trims) = self.with(|c| {
-            let state = c.groups.get(&group)?;
-            let found = RetentionPolicy::new(state).next_start(group, ages);
-            let loads = state.has_unknown_ends();
-            let trims = state.segments.is_trim_due();
-            if trims {
-                c.ask(group);
+        let (new_start, has_unknown_ends, is_trim_due) = self.with(|core| {
+            let state = core.groups.get(&group)?;
+            let new_start = RetentionPolicy::new(state).next_start(group, ages);
+            let has_unknown_ends = state.has_unknown_ends();
+            let is_trim_due = state.segments.is_trim_due();
+            if is_trim_due {
+                core.ask(group);
             }
-            Some((found, loads, trims))
+            Some((new_start, has_unknown_ends, is_trim_due))
         })?;
-        if trims {
-            // What could not be unlinked is tried again.
+        if is_trim_due {
+            // Retry the segments that could not be deleted.
             self.wake.settle.notify();
         }
-        if loads {
-            // Known when retention asks again.
+        if has_unknown_ends {
+            // Load the ends in the background, for the next check.
             GroupReader::new(self, group).learn_ends();
         }
-        found
+        new_start
     }
 
-    /// Compacts a group if it is due for it, in the background. `now` is as for retention; records
-    /// at or above `upto` may belong to open transactions. If there is a start, the leader moves
-    /// the log's index there first, for consensus could still ask for what lies before it: with
-    /// [`Log::set_start`], and asks again later.
-    /// None while the pass waits for another replica that copies the log's segments.
-    pub fn compact(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<LogStart> {
-        Compactor::new(self).request_pass(group, now, upto)
+    /// Queues a background pass of compaction, if the group is due for one.
+    ///
+    /// `now` is the same time as for retention. Records at or above `stable_end` may belong to open
+    /// transactions.
+    ///
+    /// Returns a log start if consensus could still request the entries to be compacted. The leader
+    /// then moves the start's index there with [`Log::set_start`], and calls again later. Returns
+    /// None while the pass waits for another replica to copy the log's segments.
+    pub fn compact/*>request_compaction*/(&self, group: GroupId, now: TimestampMs, stable_end: Offset) -> Option<LogStart> {
+        Compactor::new(self).request_pass(group, now, stable_end)
     }
 
-    /// The end of the segments that are compacted, from the first on: of transactions that were
-    /// aborted and ended below, no record is left.
-    pub fn compacted_upto(&self, group: GroupId) -> Offset {
-        self.with(|c| {
-            c.groups
+    /// Returns the end (exclusive) of the compacted segments at the front of the log. No records
+    /// remain of transactions that were aborted below it.
+    pub fn compacted_upto/*>compacted_end*/(&self, group: GroupId) -> Offset {
+        self.with(|core| {
+            core.groups
                 .get(&group)
                 .map_or(Offset(0), |g| g.segments.compacted_upto())
         })

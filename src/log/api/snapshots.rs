@@ -16,12 +16,14 @@ use crate::state::snapshot::Snapshot;
 use crate::{Error, KeptLog, Kind, Log, LogEnd, SegmentCopy, SegmentFile};
 
 impl Log {
-    /// As [`Log::offset_at_start`], but behind the sealed segments. None if a replica without a log is better sent entries.
-    pub async fn behind_sealed(&self, group: GroupId) -> Option<(LogStart, Offset)> {
+    /// Returns the log start and base offset for a snapshot that covers all sealed segments, in the
+    /// form of [`Log::offset_at_start`]. Returns None if an empty replica is better sent entries
+    /// than segments.
+    pub async fn behind_sealed/*>start_after_sealed*/(&self, group: GroupId) -> Option<(LogStart, Offset)> {
         SegmentSender::new(self, group).start_after_sealed().await
     }
 
-    /// The segments that a snapshot may name, ascending.
+    /// Lists the segments that another replica may copy as part of a snapshot, in ascending order.
     ///
     /// # Errors
     /// `NoSuchGroup`; `Corrupt` or `Io` if a map cannot be read; `Corrupt` if a segment is missing.
@@ -29,20 +31,23 @@ impl Log {
         SegmentSender::new(self, group).list_segments().await
     }
 
-    /// What the other replica needs to know of a segment: for [`Log::copy_segment`].
+    /// Returns the encoded map of a segment, which the receiving replica passes to
+    /// [`Log::copy_segment`].
     ///
     /// # Errors
     /// `OutOfRange` if the segment was replaced or trimmed: the copy starts over. `Corrupt`, `Io`.
-    pub async fn segment_to_copy(&self, group: GroupId, file: SegmentFile) -> Result<Bytes, Error> {
+    pub async fn segment_to_copy/*>segment_map_to_copy*/(&self, group: GroupId, file: SegmentFile) -> Result<Bytes, Error> {
         SegmentSender::new(self, group).encoded_map(file).await
     }
 
-    /// Bytes of a segment from `position` on, a multiple of 64 KiB or the end: about `bytes_max`, in whole
-    /// pieces of that size but for the last. Empty at the end. They are what was written.
+    /// Reads about `bytes_max` verified bytes of a segment, for a replica that copies it.
+    ///
+    /// `position` is a multiple of 64 KiB, or the end of the segment. The result consists of 64 KiB
+    /// chunks, of which only the segment's last may be shorter. It is empty at the end.
     ///
     /// # Errors
     /// As [`Log::segment_to_copy`].
-    pub async fn read_to_copy(
+    pub async fn read_to_copy/*>read_segment_to_copy*/(
         &self,
         group: GroupId,
         file: SegmentFile,
@@ -55,18 +60,21 @@ impl Log {
             .await
     }
 
-    /// Keeps a group's compacted segments as they are for a while: another replica is about to ask for them.
-    pub fn lend(&self, group: GroupId) {
+    /// Delays the compaction of a group for a while, because another replica is about to copy its
+    /// segments.
+    pub fn lend/*>delay_compaction*/(&self, group: GroupId) {
         SegmentSender::new(self, group).renew_loan();
     }
 
-    /// No replica is being rebuilt from this one, so compaction need not wait for its next question.
-    pub fn shorten_loan(&self, group: GroupId) {
+    /// Shortens the delay of [`Log::lend`]. Call it when no replica is being rebuilt from this one.
+    pub fn shorten_loan/*>shorten_compaction_delay*/(&self, group: GroupId) {
         SegmentSender::new(self, group).shorten_loan();
     }
 
-    /// Makes room beside a group's log for segments of another replica's. What was copied before and not taken
-    /// over is removed. The group's log goes on as it is until [`Log::install_snapshot`].
+    /// Prepares an empty directory beside a group's log to receive another replica's segments.
+    ///
+    /// An earlier copy that was never installed is removed. The group's log stays in service until
+    /// [`Log::install_snapshot`].
     ///
     /// # Errors
     /// `NoSuchGroup`, `DiskFull`, `Io`.
@@ -74,34 +82,38 @@ impl Log {
         SegmentReceiver::new(self, group).begin_copy().await
     }
 
-    /// Whether just these segments were copied, and are there to be taken over.
+    /// Returns whether exactly these segments were copied, and are ready to be installed.
     pub fn has_copied(&self, group: GroupId, files: &[SegmentFile]) -> bool {
         SegmentReceiver::new(self, group).has_copied(files)
     }
 
-    /// Begins to write a segment beside the group's log. `map` is what [`Log::segment_to_copy`] gave. In
-    /// ascending order, one at a time.
+    /// Begins to write a copied segment beside the group's log. `map` is the result of
+    /// [`Log::segment_to_copy`]. Segments are copied one at a time, in ascending order.
     ///
     /// # Errors
-    /// `Corrupt` if `map` is none of a sealed segment of this group; `NoSuchGroup`, `DiskFull`, `Io`.
+    /// `Corrupt` if `map` does not describe a sealed segment of this group; `NoSuchGroup`,
+    /// `DiskFull`, `Io`.
     pub async fn copy_segment(&self, group: GroupId, map: &[u8]) -> Result<SegmentCopy, Error> {
         SegmentReceiver::new(self, group).begin_segment(map).await
     }
 
-    /// Replaces all that the log holds of a group, corruption included: it begins at `start` now, is empty, and
-    /// its next entry has the index `start.index` and the base offset `next_offset`. Segments that were
-    /// [copied](Log::begin_copy) are taken over, and may be read from `start.offset` on; without any, that is
-    /// `next_offset`. `hard_state` and `checkpoint` (opaque state as of `start.index - 1`) are kept.
-    /// When this returns Ok, all of it is flushed. Killed before, a start finds either the old log or the new
-    /// one, whole.
+    /// Replaces a group's log, including any corruption, with an empty log that begins at `start`.
     ///
-    /// Meanwhile appends are refused with `NoSuchGroup`, and so are reads once the old log is gone. What was
-    /// appended before and is not persisted yet may never be. Goes on if the future is dropped.
+    /// The next entry has the index `start.index` and the base offset `next_offset`.
+    /// [Copied](Log::begin_copy) segments are adopted, and are readable from `start.offset` on.
+    /// Without any, the log start offset is `next_offset`. `hard_state` and `checkpoint` (opaque
+    /// state as of `start.index - 1`) are stored. Everything is flushed when this returns Ok. After
+    /// a crash before then, startup finds either the complete old log or the complete new one.
+    ///
+    /// Meanwhile appends are refused with `NoSuchGroup`, and so are reads once the old log is gone.
+    /// Earlier appends that are not persisted yet may never be. The installation continues if the
+    /// future is dropped.
     ///
     /// # Errors
-    /// `OutOfRange` if no log begins there, or if what was copied ends elsewhere; `NoSuchGroup`, `Closed`;
-    /// `DiskFull` or `Io` if the new log could not be written. With all of these the old log stays, and what was
-    /// copied is removed. `Fenced`: the next start finds one of the two logs.
+    /// `OutOfRange` if no log can begin there, or if the copied segments end elsewhere;
+    /// `NoSuchGroup`, `Closed`; `DiskFull` or `Io` if the new log could not be written. In all
+    /// these cases the old log stays, and the copied segments are removed. After `Fenced`, the next
+    /// startup finds one of the two logs.
     pub async fn install_snapshot(
         &self,
         group: GroupId,
@@ -118,27 +130,32 @@ impl Log {
 
 /// Logs that are set aside, or marked as forked.
 impl Log {
-    /// The topics of which something may have been set aside since the last call.
+    /// Returns the topics of which a log may have been set aside since the last call.
     pub fn take_kept_topics(&self) -> Vec<TopicId> {
         self.with(Core::take_kept_topics)
     }
 
-    /// The last record of a group, committed or not. None if the group is unknown, or corrupt: its files may go on
-    /// behind the last record that the start has found.
-    pub fn end(&self, group: GroupId) -> Option<LogEnd> {
+    /// Returns where a group's records end, whether they are committed or not.
+    ///
+    /// Returns None if the group is unknown or corrupt. The files of a corrupt group may continue
+    /// past the last record that startup found.
+    pub fn end/*>log_end*/(&self, group: GroupId) -> Option<LogEnd> {
         KeptLogs::new(self).group_end(group)
     }
 
-    /// Whether all records of another log, which ends there, are committed in this group or lie below its start.
+    /// Returns whether all records of another log, which ends at `end`, are committed in this group
+    /// or lie below its log start.
     pub fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
         KeptLogs::new(self).has_committed(group, end)
     }
 
-    /// As [`Log::remove_group`], but the group's records stay on the disk, in kept logs. Killed meanwhile, the next
-    /// start finds the group, whole or corrupt, and it can be done again.
+    /// Removes a group like [`Log::remove_group`], but leaves its records on disk as kept logs.
     ///
-    /// The present log is deleted instead, if its [end](Log::end) is `confirmed` and it is not forked.
-    /// That says nothing of the former one.
+    /// After a crash in between, startup finds the group intact or corrupt, and the call can be
+    /// repeated.
+    ///
+    /// The current log is deleted instead if its [end](Log::end) equals `confirmed_end` and it is
+    /// not forked. This does not apply to the former log.
     ///
     /// # Errors
     /// `Io` or `DiskFull`: the group stays. `Fenced`.
@@ -147,35 +164,38 @@ impl Log {
         group: GroupId,
         topic: TopicId,
         partition: PartitionIndex,
-        confirmed: Option<LogEnd>,
+        confirmed_end: Option<LogEnd>,
     ) -> Result<(), Error> {
         KeptLogs::new(self)
-            .set_group_aside(group, topic, partition, confirmed)
+            .set_group_aside(group, topic, partition, confirmed_end)
             .await
     }
 
-    /// The kept logs of a topic, or of all, whichever core has set them aside.
+    /// Lists the logs that any core has set aside, for one topic or for all.
     ///
     /// # Errors
-    /// `Io` if a folder cannot be listed.
+    /// `Io` if a directory cannot be listed.
     pub async fn kept_logs(&self, topic: Option<TopicId>) -> Result<Vec<KeptLog>, Error> {
         KeptLogs::new(self).list(topic).await
     }
 
-    /// Where a kept log ends. None if its last segment is too corrupt to say, or if it is forked and has records.
+    /// Returns where a log that was set aside ends. Returns None if its last segment is too corrupt
+    /// to determine that, or if it is forked and has records.
     ///
     /// # Errors
     /// `Io`.
-    pub async fn kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
+    pub async fn kept_end/*>kept_log_end*/(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
         KeptLogs::new(self).kept_end(kept).await
     }
 
-    /// Deletes a kept log of a group, if it still ends there: its name may be another log's by now. Without an end, it
-    /// goes whatever it holds.
+    /// Deletes a log that was set aside.
+    ///
+    /// With `confirmed`, the log is deleted only if it still has that end, because another log may
+    /// have taken its name. Without it, the log is deleted whatever it contains.
     ///
     /// # Errors
     /// `Io`.
-    pub async fn delete_kept(
+    pub async fn delete_kept/*>delete_kept_log*/(
         &self,
         kept: &KeptLog,
         confirmed: Option<(GroupId, LogEnd)>,
@@ -183,7 +203,8 @@ impl Log {
         KeptLogs::new(self).delete(kept, confirmed).await
     }
 
-    /// Durable when it returns.
+    /// Durably marks a partition's log as forked: a restored backup may have continued it as its
+    /// only voter.
     ///
     /// # Errors
     /// `Io` or `DiskFull`.
@@ -195,6 +216,8 @@ impl Log {
         forked::mark(&self.rt, &self.partition_folder(topic, partition)).await
     }
 
+    /// Returns whether a partition's log has the mark of [`Log::mark_forked`].
+    ///
     /// # Errors
     /// `Io`.
     pub async fn is_forked(
@@ -205,7 +228,8 @@ impl Log {
         forked::is_marked(&self.rt, &self.partition_folder(topic, partition)).await
     }
 
-    /// An operator has made this log the true one.
+    /// Removes the mark of [`Log::mark_forked`], after an operator has declared this log
+    /// authoritative.
     ///
     /// # Errors
     /// `Io`.
@@ -217,7 +241,7 @@ impl Log {
         forked::unmark(&self.rt, &self.partition_folder(topic, partition)).await
     }
 
-    fn partition_folder(&self, topic: TopicId, partition: PartitionIndex) -> PathBuf {
-        self.with(|c| folder(&c.options.dir, topic, partition))
+    fn partition_folder/*>partition_dir*/(&self, topic: TopicId, partition: PartitionIndex) -> PathBuf {
+        self.with(|core| folder(&core.options.dir, topic, partition))
     }
 }

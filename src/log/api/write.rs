@@ -6,12 +6,12 @@ use crate::write::owned_entries::own;
 use crate::{Error, Kind, Log};
 
 impl Log {
-    /// Whether an append of `bytes` would be taken now: ask before proposing.
+    /// Checks whether the log would accept an append of `bytes` now. Call it before proposing.
     ///
     /// # Errors
     /// `Fenced`, `Corrupt`, `DiskFull`, `Overloaded`, `TooLarge`, `NoSuchGroup`, `Closed`.
     pub fn admit(&self, group: impl Into<Key>, bytes: u64) -> Result<(), Error> {
-        let admitted = self.with(|c| c.admit(group.into(), bytes));
+        let admitted = self.with(|core| core.admit(group.into(), bytes));
         if admitted
             .as_ref()
             .is_err_and(|error| error.kind == Kind::Overloaded)
@@ -22,15 +22,16 @@ impl Log {
         admitted
     }
 
-    /// Puts entries and a hard state into the pending journal frame. The entries are contiguous;
-    /// the first may cut off what the group has from its index on. Never blocks; `admit` is what
-    /// bounds it. Events follow.
+    /// Adds contiguous entries and a hard state to the pending journal frame.
+    ///
+    /// The first entry truncates the group's log at its index. The call never blocks, so only
+    /// [`Log::admit`] bounds the memory. [`Log::events`] reports when the append is persisted.
     ///
     /// # Errors
-    /// `Fenced`, `Corrupt`, `NoSuchGroup`, `TooLarge`, `Closed`: nothing was taken.
+    /// `Fenced`, `Corrupt`, `NoSuchGroup`, `TooLarge`, `Closed`: nothing was appended.
     ///
     /// # Panics
-    /// If an index leaves a gap, or cuts off what was committed: a bug of the caller.
+    /// If an index leaves a gap, or truncates committed entries. Both are bugs of the caller.
     pub fn append(
         &self,
         group: GroupId,
@@ -39,12 +40,12 @@ impl Log {
     ) -> Result<(), Error> {
         own(&mut entries);
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
-        let (has_runs, has_events, is_to_look) = self.with(|c| {
+        let (has_runs, has_events, is_space_check_due) = self.with(|core| {
             let clock = || (self.rt.now(), self.stamp());
-            c.append(group, entries, hard_state, clock)?;
-            Ok((c.bulk.has_waiting(), c.has_events(), c.claim_space(bytes)))
+            core.append(group, entries, hard_state, clock)?;
+            Ok((core.bulk.has_waiting(), core.has_events(), core.claim_space(bytes)))
         })?;
-        if is_to_look {
+        if is_space_check_due {
             self.wake.monitor.notify();
         }
         if has_runs {
@@ -57,34 +58,41 @@ impl Log {
         Ok(())
     }
 
-    /// Up to here entries may be settled. Never goes back.
+    /// Advances the group's commit index, so that the entries through `index` may be settled. A
+    /// lower index is ignored.
     pub fn commit(&self, group: impl Into<Key>, index: LogIndex) {
-        if self.with(|c| c.commit(group.into(), index)) {
+        if self.with(|core| core.commit(group.into(), index)) {
             self.wake.settle.notify();
         }
     }
 
-    /// How much of the budget for unsettled entries is free.
+    /// Returns the free part of the memory budget for unsettled entries.
     pub fn unsettled_bytes_free(&self) -> u64 {
-        self.with(|c| c.unsettled_bytes_free())
+        self.with(|core| core.unsettled_bytes_free())
     }
 
-    /// Whether a follower takes entries behind the one at `after`. If not, its leader sends them again. The
-    /// budget of a follower is twice that of [`Log::admit`], so that what is led here never fills it.
-    pub fn may_follow(&self, group: GroupId, after: LogIndex) -> bool {
-        let may = self.with(|c| c.may_follow(group, after));
-        if !may {
+    /// Returns whether a follower has memory for entries that follow the index `after`. If not, its
+    /// leader sends them again.
+    ///
+    /// Followers have twice the budget of [`Log::admit`], so the leaders on this core never use it
+    /// up.
+    pub fn may_follow/*>admits_follower_append*/(&self, group: GroupId, after: LogIndex) -> bool {
+        let is_admitted = self.with(|core| core.may_follow(group, after));
+        if !is_admitted {
             self.wake.settle.notify();
         }
-        may
+        is_admitted
     }
 
-    /// To be called once a second while the node has peers. From the first call on, [`Log::close`] does it too.
-    pub fn journal_commits(&self) {
-        let has_work = self.with(|c| {
-            c.track_commits();
-            c.journal_commits();
-            c.journal.has_carried()
+    /// Queues the commit indexes that have advanced for the journal.
+    ///
+    /// Call it once per second while the node has peers. After the first call, [`Log::close`] does
+    /// the same.
+    pub fn journal_commits/*>persist_commit_indexes*/(&self) {
+        let has_work = self.with(|core| {
+            core.track_commits();
+            core.journal_commits();
+            core.journal.has_carried()
         });
         if has_work {
             self.wake.write.notify();

@@ -6,51 +6,58 @@ use std::path::PathBuf;
 use super::state::{Journal, JournalFile};
 use crate::JournalId;
 
-/// What a journal has on disk since before the last search.
-pub(crate) struct OldFrames {
+/// The part of a journal that the scrubber reads: the frames that were flushed before its previous
+/// pass.
+pub(crate) struct OldFrames/*>FramesToScrub*/ {
     pub id: JournalId,
-    /// Files with such frames, and where the last frame ends.
+    /// The files that contain such frames, each with the position at which its last frame ends.
     pub files: Vec<(PathBuf, u64)>,
-    /// The highest sequence.
-    pub last: u64,
+    /// The highest frame sequence to check.
+    pub last/*>last_sequence*/: u64,
 }
 
-/// Good frames.
+/// The valid frames that the scrubber has found in a journal's files.
 #[derive(Default)]
-pub(crate) struct FoundFrames {
+pub(crate) struct FoundFrames/*>IntactFrames*/ {
+    /// The sequence number of each valid frame.
     pub sequences: Vec<u64>,
-    /// Of each start: its first sequence, and the last one before that it took over.
-    pub starts: BTreeMap<u64, u64>,
+    /// Maps the first sequence of each generation to the last earlier sequence that its recovery
+    /// kept.
+    pub starts/*>generations*/: BTreeMap<u64, u64>,
 }
 
 impl Journal {
-    /// A busy journal has nothing so old, and what a start has read is not old yet.
-    pub(crate) fn old_frames(&mut self) -> OldFrames {
-        let last = std::mem::replace(&mut self.old_through, self.flushed_through);
-        let is_old = |file: &&JournalFile| (1..=last).contains(&file.first_sequence);
+    /// Begins a scrub pass, and returns the frames that were flushed before the previous one.
+    ///
+    /// A busy journal has released all of them already. Frames that startup has read are skipped by
+    /// the first pass.
+    pub(crate) fn old_frames/*>begin_scrub*/(&mut self) -> OldFrames {
+        let last_sequence = std::mem::replace(&mut self.old_through, self.flushed_through);
+        let is_old = |file: &&JournalFile| (1..=last_sequence).contains(&file.first_sequence);
         let files = self.files.iter().filter(is_old);
         OldFrames {
             id: self.id,
             files: files.map(|f| (self.path(f.number), f.used)).collect(),
-            last,
+            last: last_sequence,
         }
     }
 
-    /// What still counts was written up to `last`, and `found` is there. Notes the last frame that is missing; true if
-    /// one is.
-    pub(crate) fn compare(&mut self, last: u64, found: &mut FoundFrames) -> bool {
-        found.sequences.sort_unstable();
-        let starts = &mut found.starts;
-        starts.insert(self.generation_first, self.continues_after);
-        // What a start has dropped is missed by nobody.
+    /// Returns true if a live frame through `last_sequence` is missing from `intact`. The files
+    /// through the last such frame are then marked as corrupt.
+    pub(crate) fn compare/*>check_for_lost_frames*/(&mut self, last_sequence: u64, intact: &mut FoundFrames) -> bool {
+        intact.sequences.sort_unstable();
+        let generations = &mut intact.starts;
+        generations.insert(self.generation_first, self.continues_after);
+        // Frames that a recovery dropped as a torn tail are not expected on disk.
         let is_void = |sequence: u64| {
-            let mut starts = starts.iter();
-            starts.any(|(first, after)| *after < sequence && sequence < *first)
+            let mut generations = generations.iter();
+            generations.any(|(first, after)| *after < sequence && sequence < *first)
         };
-        let is_there = |sequence: &u64| found.sequences.binary_search(sequence).is_ok();
-        let mut written = (self.live_from..=last).rev();
-        let lost = written.find(|sequence| !is_there(sequence) && !is_void(*sequence));
-        // After a start, the first frames of a file may be those that are missing.
+        let is_intact = |sequence: &u64| intact.sequences.binary_search(sequence).is_ok();
+        let mut written = (self.live_from..=last_sequence).rev();
+        let lost = written.find(|sequence| !is_intact(sequence) && !is_void(*sequence));
+        // After a restart, the missing frames may precede the oldest file's first known frame. Mark
+        // that file anyway.
         let first = self.files.front().map_or(0, |file| file.first_sequence);
         let through = lost.map_or(0, |lost| lost.max(first));
         self.corrupt_through = self.corrupt_through.max(through);

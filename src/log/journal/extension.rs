@@ -1,11 +1,12 @@
-//! Large frames make a new journal file longer by themselves, without zeros before them.
+//! Lets large frames extend a new journal file by themselves, without prewritten zeros.
 //!
-//! Zeros spare each flush an update of the file's length and extents, which takes about as long as the write of
-//! 128 KiB. So they are worth their bytes for small frames only. For large frames they would halve the disk's rate.
+//! Zeros save each flush an update of the file's length and extents, which takes about as long as
+//! writing 128 KiB. So they pay off only for small frames. For large frames they would halve the
+//! disk's throughput.
 //!
-//! Zeros also reserve room: another program may fill the disk at any time, and the journal must still take votes and
-//! new log starts. So a frame extends its file only while a free file has zeros for it. The frame moves there if the
-//! disk refuses it.
+//! Zeros also reserve space. Another program may fill the disk at any time, and the journal must
+//! still accept votes and log starts. So a frame extends its file only while a free file has enough
+//! zeros for it. The frame moves there if the disk is full.
 
 use std::time::Duration;
 
@@ -14,22 +15,25 @@ use corelog_rt::File;
 
 use super::state::{Frame, Journal};
 
-/// Frames count as large from this mean size on, and until it has fallen to half of it.
-const LARGE_BYTES: u64 = 128 << 10;
-/// The mean follows about so many frames.
-const MEAN_FRAMES: u64 = 8;
-/// After so long without a frame, the next one is expected to be small.
-const FORGOTTEN_AFTER: Duration = Duration::from_millis(500);
+/// The mean size from which frames count as large. They do so until the mean falls below half of
+/// it.
+const LARGE_BYTES/*>LARGE_FRAME_BYTES*/: u64 = 128 << 10;
+/// The approximate number of frames that the moving mean covers.
+const MEAN_FRAMES/*>MEAN_WINDOW_FRAMES*/: u64 = 8;
+/// The idle time after which the mean is reset, so that the next frame is expected to be small.
+const FORGOTTEN_AFTER/*>SIZES_RESET_AFTER*/: Duration = Duration::from_millis(500);
 
-/// How large the latest frames were.
+/// The moving mean of the sizes of recent frames.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct FrameSizes {
     mean_bytes: u64,
+    /// Recent frames are large enough to do without prewritten zeros.
     pub(super) are_large: bool,
 }
 
 impl FrameSizes {
-    fn note(&mut self, bytes: u64, large_bytes: u64) {
+    /// Adds a frame to the mean, and compares the mean with the threshold `large_bytes`.
+    fn note/*>record*/(&mut self, bytes: u64, large_bytes: u64) {
         // One frame, however large, moves the mean by half of the threshold at most.
         let bytes = bytes.min(large_bytes * MEAN_FRAMES / 2);
         self.mean_bytes = (self.mean_bytes * (MEAN_FRAMES - 1) + bytes) / MEAN_FRAMES;
@@ -41,53 +45,57 @@ impl FrameSizes {
     }
 }
 
-/// The current file as it was before the frame in flight, which extends it.
+/// The state of the current file before the frame in flight extended it. It is restored if the
+/// frame has to move.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Extension {
-    prewritten: u64,
+pub(super) struct Extension/*>FileBeforeExtension*/ {
+    prewritten/*>prewritten_bytes*/: u64,
     last_sequence: u64,
 }
 
 impl Journal {
-    /// Counts a frame that has entries.
-    pub(super) fn note_frame(&mut self, bytes: u64) {
-        // Small files have small frames.
+    /// Adds the size of a non-empty frame to the moving mean.
+    pub(super) fn note_frame/*>record_frame_size*/(&mut self, bytes: u64) {
+        // Small files limit the frame size, so the threshold shrinks with them.
         let large_bytes = LARGE_BYTES.min(self.frame_bytes_max() / 8);
         self.sizes.note(bytes, large_bytes);
     }
 
-    /// The mean size of the latest frames that had entries.
+    /// Returns the mean size of the recent non-empty frames.
     pub(crate) fn mean_frame_bytes(&self) -> u64 {
         self.sizes.mean_bytes
     }
 
-    pub(super) fn forget_sizes_if_idle(&mut self, now: Monotonic) {
+    /// Resets the mean frame size once the journal has been idle for [`FORGOTTEN_AFTER`].
+    pub(super) fn forget_sizes_if_idle/*>reset_sizes_if_idle*/(&mut self, now: Monotonic) {
         if !self.in_flight && !self.has_work() && now.since(self.busy_at) > FORGOTTEN_AFTER {
             self.sizes = FrameSizes::default();
         }
     }
 
-    /// Whether a frame of so many bytes may end behind the current file's zeros.
-    pub(super) fn may_extend(&self, bytes: u64) -> bool {
-        let has_refuge = self.free.first().is_some_and(|f| f.prewritten >= bytes);
-        // A file that a frame leaves again must have another frame.
+    /// Returns whether a frame of this size may end past the prewritten part of the current file.
+    pub(super) fn may_extend/*>may_frame_extend_file*/(&self, bytes: u64) -> bool {
+        let has_fallback_file = self.free.first().is_some_and(|f| f.prewritten >= bytes);
+        // The file must have an earlier frame, so that it isn't empty if this one has to move.
         let fits = |used: u64| used > 0 && used + bytes <= self.file_bytes();
-        let has_place = self.files.back().is_some_and(|f| fits(f.used));
-        self.sizes.are_large && has_refuge && has_place && self.may_take(bytes)
+        let fits_current_file = self.files.back().is_some_and(|f| fits(f.used));
+        self.sizes.are_large && has_fallback_file && fits_current_file && self.may_take(bytes)
     }
 
-    /// A frame waits that needs no zeros any more. The grower has nothing to do for it, so it must wake the writer.
-    pub(crate) fn may_go_on(&self) -> bool {
+    /// Returns whether the blocked frame no longer needs zeros. The grower then has nothing to do
+    /// for it, and must wake the writer.
+    pub(crate) fn may_go_on/*>may_blocked_frame_extend_file*/(&self) -> bool {
         self.waiting_bytes() > 0 && self.may_extend(self.waiting_bytes())
     }
 
-    /// Makes room for the next frame behind the current file's zeros, if that is allowed.
-    pub(super) fn extend_for(&mut self, bytes: u64) -> bool {
-        // The grower may be writing zeros to this very place, or cutting it off.
+    /// Reserves space for the next frame past the prewritten part of the current file. Returns
+    /// false if that is not allowed.
+    pub(super) fn extend_for/*>extend_file_by_frame*/(&mut self, bytes: u64) -> bool {
+        // The grower may be writing zeros to this very range, or truncating it.
         if self.is_growing() || !self.may_extend(bytes) {
             return false;
         }
-        let current = self.files.back().expect("checked by may_extend");
+        let current = self.files.back().expect("only an existing file may be extended");
         self.extension = Some(Extension {
             prewritten: current.prewritten,
             last_sequence: current.last_sequence,
@@ -96,26 +104,32 @@ impl Journal {
         true
     }
 
-    /// The disk had no room for the frame in flight, which has so many bytes. If the frame extends its file, it moves to
-    /// the start of the free one. Gives the file that it has left, and the length to which that file is to be cut.
-    pub(crate) fn relocate(&mut self, frame: &mut Frame, bytes: u64) -> Option<(File, u64)> {
+    /// Moves the frame in flight to the start of the free file, after a full disk kept it from
+    /// extending its file.
+    ///
+    /// Returns the old file, and the length to truncate it to. Returns None if the frame was not
+    /// extending its file, or if the free file is too short.
+    pub(crate) fn relocate/*>relocate_frame*/(&mut self, frame: &mut Frame, bytes: u64) -> Option<(File, u64)> {
         self.free.first().filter(|f| f.prewritten >= bytes)?;
         let before = self.extension.take()?;
-        let left = self.files.back_mut().expect("the frame is in it");
-        left.used = frame.position;
-        left.prewritten = before.prewritten;
-        left.last_sequence = before.last_sequence;
-        let left = left.file.clone();
-        let mut next = self.free.remove(0);
-        next.used = bytes;
-        (next.first_sequence, next.last_sequence) = (frame.sequence, frame.sequence);
-        (frame.file, frame.number, frame.position) = (next.file.clone(), next.number, 0);
-        // The frames that wait for this one's flush stay where they are.
-        if let Some(others) = &mut frame.unflushed {
-            others.push(left.clone());
+        let old_file = self.files.back_mut().expect("the frame in flight has a file");
+        old_file.used = frame.position;
+        old_file.prewritten = before.prewritten;
+        old_file.last_sequence = before.last_sequence;
+        let old_file = old_file.file.clone();
+        let mut new_file = self.free.remove(0);
+        new_file.used = bytes;
+                new_file.first_sequence = frame.sequence;
+                new_file.last_sequence = frame.sequence;
+                frame.file = new_file.file.clone();
+                frame.number = new_file.number;
+                frame.position = 0;
+        // Unflushed frames stay in the old file, so that file must be flushed with this frame.
+        if let Some(other_files) = &mut frame.unflushed {
+            other_files.push(old_file.clone());
         }
-        self.files.push_back(next);
-        Some((left, before.prewritten))
+        self.files.push_back(new_file);
+        Some((old_file, before.prewritten))
     }
 }
 
@@ -123,6 +137,8 @@ impl Journal {
 mod tests {
     use super::*;
 
+    /// Records `count` frames of `kib` KiB for each pair, and asserts whether frames then count as
+    /// large.
     fn check(kibs: &[(u64, usize)], expected: bool) {
         let mut sizes = FrameSizes::default();
         for (kib, count) in kibs {

@@ -1,5 +1,5 @@
-//! Writes a frame, and creates journal files. Files are filled with zeros ahead of small frames, so their flushes
-//! change no metadata of the file system.
+//! Writes frames, and creates journal files. Files are filled with zeros ahead of small frames, so
+//! that flushing a frame changes no file system metadata.
 
 use std::io;
 use std::ops::Range;
@@ -11,30 +11,35 @@ use super::state::{Frame, JournalFile};
 use crate::codec::index;
 use crate::scheduler::{DiskJob, Operation};
 
-/// The most zeros that are written at a time. Larger writes are no faster.
+/// The size limit of one write of zeros. Larger writes are no faster.
 const ZEROS_BYTES_MAX: u64 = 1 << 20;
 
-pub(crate) async fn write_once(frame: &Frame, buf: AlignedBuf) -> (io::Result<()>, AlignedBuf) {
+/// Makes one attempt to write a frame, with a flush if the frame requires one. Returns the buffer
+/// with the result.
+pub(crate) async fn write_once/*>try_write_frame*/(frame: &Frame, buf: AlignedBuf) -> (io::Result<()>, AlignedBuf) {
     if !frame.attached.flush {
         return frame.file.write(buf, frame.position).await;
     }
     match &frame.unflushed {
         None => frame.file.commit(buf, frame.position).await,
-        Some(others) => write_and_sync(frame, others, buf).await,
+        Some(other_files) => write_and_sync(frame, other_files, buf).await,
     }
 }
 
-/// A commit makes nothing else durable, so frames that were only written need a flush of their
-/// files after this one is written.
+/// Writes a frame, and then flushes `other_files` and the frame's file.
+///
+/// [`File::commit`] makes only its own bytes durable, so it would not cover earlier unflushed
+/// frames.
 async fn write_and_sync(
     frame: &Frame,
-    others: &[File],
+    other_files: &[File],
     buf: AlignedBuf,
 ) -> (io::Result<()>, AlignedBuf) {
     let (mut result, buf) = frame.file.write(buf, frame.position).await;
-    for file in others.iter().chain([&frame.file]) {
+    for file in other_files.iter().chain([&frame.file]) {
         if result.is_ok() {
-            // Whatever it says, earlier frames may be gone: nothing that is repeated brings them back.
+            // After a failed flush, earlier frames may be lost, and no retry brings them back. Hide
+            // the error's kind, so that the caller doesn't retry on a full disk.
             let flushed = file.sync_data().await;
             result = flushed.map_err(|e| io::Error::other(format!("flush: {e}")));
         }
@@ -42,9 +47,9 @@ async fn write_and_sync(
     (result, buf)
 }
 
-/// Creates a journal file and writes its first bytes with zeros; durable when Ok, with its name. One
-/// that does not get its room is removed.
-pub(crate) async fn create(
+/// Durably creates a journal file that contains `bytes` zeros. Removes the file if they cannot be
+/// written.
+pub(crate) async fn create/*>create_journal_file*/(
     rt: &Runtime,
     path: &Path,
     number: u32,
@@ -52,7 +57,7 @@ pub(crate) async fn create(
     job: &DiskJob,
 ) -> io::Result<JournalFile> {
     let file = match rt.open(path, OpenMode::CreateNew).await {
-        // Left by an attempt that ran out of space: it was never used.
+        // An attempt that ran out of space has left this file. It was never used.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             rt.open(path, OpenMode::ReadWrite).await?
         }
@@ -60,12 +65,12 @@ pub(crate) async fn create(
     };
     if let Err(error) = write_zeros(&file, 0..bytes, job).await {
         drop(file);
-        // It was never used. If it stays, the next attempt takes it.
+        // The removal may fail, because the next attempt reuses the file.
         drop(rt.remove_file(path).await);
         return Err(error);
     }
-    if let Some(folder) = path.parent() {
-        rt.sync_dir(folder).await?;
+    if let Some(dir) = path.parent() {
+        rt.sync_dir(dir).await?;
     }
     Ok(JournalFile {
         number,
@@ -77,22 +82,22 @@ pub(crate) async fn create(
     })
 }
 
-/// Writes one piece at a time, and flushes the file.
+/// Fills a range of a file with zeros at the pace of `job`, and flushes the file.
 pub(crate) async fn write_zeros(file: &File, range: Range<u64>, job: &DiskJob) -> io::Result<()> {
     job.raise_backlog_to(range.end - range.start);
     let mut buf = AlignedBuf::uncleared(index(ZEROS_BYTES_MAX.min(range.end - range.start)));
-    let mut at = range.start;
-    while at < range.end {
+    let mut position = range.start;
+    while position < range.end {
         let turn = job
-            .turn(Operation::Write, ZEROS_BYTES_MAX.min(range.end - at))
+            .turn(Operation::Write, ZEROS_BYTES_MAX.min(range.end - position))
             .await;
         let bytes = turn.bytes();
         buf.extend_zeros(index(bytes).saturating_sub(buf.len()));
         buf.set_len(index(bytes));
-        let (result, back) = turn.run(file.write(buf, at)).await;
+        let (result, returned_buf) = turn.run(file.write(buf, position)).await;
         result?;
-        buf = back;
-        at += bytes;
+        buf = returned_buf;
+        position += bytes;
     }
     job.turn(Operation::Metadata, 0)
         .await

@@ -1,4 +1,4 @@
-//! A journal frame: built in place, and taken apart again. The layout is in `docs/internals/formats.md`.
+//! Builds journal frames in place, and parses them. The layout is in `docs/internals/formats.md`.
 
 use std::ops::Range;
 
@@ -9,75 +9,99 @@ use super::entry_sum::{is_sum_of, sum_entry};
 use crate::JournalId;
 use crate::codec::{count, count_u32, get, get_i64, get_u16, get_u32, get_u64, index, put};
 
-pub(crate) const HEADER_BYTES: usize = 128;
-pub(crate) const ENTRY_BYTES: usize = 64;
-const DIRECTORY_BYTES: usize = 24;
+pub(crate) const HEADER_BYTES/*>FRAME_HEADER_BYTES*/: usize = 128;
+pub(crate) const ENTRY_BYTES/*>ENTRY_HEADER_BYTES*/: usize = 64;
+const DIRECTORY_BYTES/*>DIRECTORY_HEADER_BYTES*/: usize = 24;
+/// The size of one row of a frame's directory.
 const ROW_BYTES: usize = 56;
-pub(crate) const ALIGN: usize = 8;
+/// Entries begin at multiples of this many bytes from the start of their frame.
+pub(crate) const ALIGN/*>ENTRY_ALIGNMENT*/: usize = 8;
 const MAGIC: &[u8; 8] = b"CLGFRAME";
 const DIRECTORY_MAGIC: &[u8; 4] = b"CLGD";
 const VERSION: u16 = 1;
+/// The header flag of a seal: a frame without entries.
 pub(crate) const FLAG_SEAL: u16 = 1;
+/// The header flag of the last seal, which is written when the log closes.
 pub(crate) const FLAG_CLOSING: u16 = 2;
-const ROW_RECORD: u32 = 1;
-const ROW_CARRIED: u32 = 2;
-const ENTRY_CARRIED: u8 = 1;
-const KIND_RECORD: u8 = 16;
+/// The flag of a directory row that includes a group record.
+const ROW_RECORD/*>ROW_FLAG_GROUP_RECORD*/: u32 = 1;
+/// The flag of a directory row whose entries are repeated from earlier frames.
+const ROW_CARRIED/*>ROW_FLAG_CARRIED*/: u32 = 2;
+/// The flag of an entry that is repeated from an earlier frame.
+const ENTRY_CARRIED/*>ENTRY_FLAG_CARRIED*/: u8 = 1;
+/// The kind byte of [`Payload::GroupRecord`].
+const KIND_RECORD/*>KIND_GROUP_RECORD*/: u8 = 16;
+/// The kind byte of [`Payload::Reference`].
 const KIND_REFERENCE: u8 = 17;
 
 const _: () = assert!(HEADER_BYTES.is_multiple_of(ALIGN) && ENTRY_BYTES.is_multiple_of(ALIGN));
 
+/// The decoded header of a frame, which is one aligned write to the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FrameHeader {
+    /// A combination of [`FLAG_SEAL`] and [`FLAG_CLOSING`].
     pub flags: u16,
     pub journal: JournalId,
+    /// The random number that identifies one opening of the journal.
     pub generation: u64,
+    /// The frame's number in the journal. It starts at 1, and continues across files.
     pub sequence: u64,
+    /// The highest sequence that was known to be flushed when the frame was built.
     pub flushed_through: u64,
+    /// The lowest sequence that recovery still needs.
     pub live_from: u64,
+    /// The first sequence of this generation.
     pub generation_first: u64,
+    /// The last sequence that recovery kept when this generation began.
     pub continues_after: u64,
+    /// The length of the frame, including its padding.
     pub bytes: u32,
-    pub entries: u32,
-    pub directory_at: u32,
-    pub rows: u32,
-    /// What is known of the frames before: see [`MetadataBefore`].
-    pub metadata_before: MetadataBefore,
+    pub entries/*>entry_count*/: u32,
+    /// The byte position of the directory within the frame.
+    pub directory_at/*>directory_position*/: u32,
+    /// The number of rows in the directory.
+    pub rows/*>row_count*/: u32,
+    /// The last earlier frame that contains anything of the metadata group.
+    pub metadata_before/*>last_metadata_frame*/: MetadataBefore,
 }
 
 impl FrameHeader {
-    /// Where in the frame its directory lies.
-    pub(crate) fn directory(&self) -> Range<usize> {
-        let at = self.directory_at as usize;
-        at..at + DIRECTORY_BYTES + self.rows as usize * ROW_BYTES
+    /// Returns the byte range of the directory within the frame.
+    pub(crate) fn directory/*>directory_range*/(&self) -> Range<usize> {
+        let start = self.directory_at as usize;
+        start..start + DIRECTORY_BYTES + self.rows as usize * ROW_BYTES
     }
 }
 
-/// The last frame before this one that holds anything of the metadata group, so that a frame of
-/// which nothing is left may be known to have held nothing of it. On disk: 0 if nobody knows, else
-/// one more than that frame's sequence, which is 0 if there is none.
+/// Identifies the last earlier frame that contains anything of the metadata group.
+///
+/// Recovery uses it to prove that a lost frame contained no metadata. The value is that frame's
+/// sequence plus one. It is 1 if there is no such frame, and 0 if that is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct MetadataBefore(pub u64);
+pub(crate) struct MetadataBefore/*>LastMetadataFrame*/(pub u64);
 
 impl MetadataBefore {
+    /// No earlier frame contains metadata.
     pub(crate) const NONE: Self = Self(1);
 
-    pub(crate) fn at(sequence: u64) -> Self {
+    pub(crate) fn at/*>from_sequence*/(sequence: u64) -> Self {
         Self(sequence + 1)
     }
 
-    /// Whether none of the frames from `sequence` up to this one has any.
+    /// Returns whether the last frame with metadata is known to precede `sequence`.
     pub(crate) fn is_before(self, sequence: u64) -> bool {
         self.0 > 0 && self.0 <= sequence
     }
 }
 
-/// What a journal entry carries.
+/// The kind of data in a journal entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Payload {
+pub(crate) enum Payload/*>JournalEntryKind*/ {
+    /// A Raft entry with its data.
     Entry(EntryKind),
+    /// The durable state of a group, such as its hard state and log start.
     GroupRecord,
-    /// An entry of kind `Batch` whose data lie in a segment.
+    /// The location of a batch whose data lie in a segment.
     Reference,
 }
 
@@ -99,82 +123,95 @@ impl Payload {
     }
 }
 
-/// A journal entry's header, without what only the frame knows.
+/// The header of a journal entry, without the checksum, length and sequence that the frame builder
+/// adds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct EntryHead {
+pub(crate) struct EntryHead/*>JournalEntryHeader*/ {
     pub group: GroupId,
+    /// The Raft index, or 0 for a group record.
     pub index: LogIndex,
     pub term: Term,
     pub base_offset: Offset,
     pub next_offset: Offset,
+    /// The version of the assignment of journals to cores under which the entry was written.
     pub placement_epoch: u32,
-    pub payload: Payload,
+    pub payload/*>kind*/: Payload,
+    /// The entry is repeated from an earlier frame, so it does not truncate the log on replay.
     pub carried: bool,
 }
 
-/// A directory row: what one group has in a frame. Carried entries have their own row, because
-/// their indexes lie apart from the new ones.
+/// The summary of one group's entries in a frame. Carried entries have a row of their own, because
+/// their indexes are not adjacent to the new ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Row {
+pub(crate) struct Row/*>DirectoryRow*/ {
     pub group: GroupId,
-    /// 0 if the row has only a group record.
-    pub first: LogIndex,
-    /// Inclusive.
-    pub last: LogIndex,
+    /// The lowest Raft index, or 0 if the row has only a group record.
+    pub first/*>first_index*/: LogIndex,
+    /// The last Raft index, inclusive.
+    pub last/*>last_index*/: LogIndex,
     pub base_offset: Offset,
     pub next_offset: Offset,
-    /// Journal entries, group records included.
-    pub entries: u32,
-    pub has_record: bool,
+    /// The number of journal entries, including group records.
+    pub entries/*>entry_count*/: u32,
+    pub has_record/*>has_group_record*/: bool,
+    /// The row's entries are repeated from earlier frames.
     pub carried: bool,
     pub placement_epoch: u32,
-    /// Of the entry at `last`. In memory only.
+    /// The term of the row's last entry. It is not stored on disk.
     pub last_term: Term,
 }
 
-/// Differs for every frame ever written to a file: see *Frame* in the formats.
-pub(crate) fn seed(generation: u64, sequence: u64) -> u32 {
+/// Returns the value that is XORed into the CRCs of a frame's entries and directory. It differs
+/// between frames, so stale bytes in a reused file never pass as new ones.
+pub(crate) fn seed/*>checksum_seed*/(generation: u64, sequence: u64) -> u32 {
     let mut bytes = [0u8; 16];
     put(&mut bytes, 0, generation.to_le_bytes());
     put(&mut bytes, 8, sequence.to_le_bytes());
     crc32c(&bytes)
 }
 
-/// What is known only when the frame is written.
+/// The header fields and layout of a frame that are known only when it is written. See
+/// [`FrameHeader`] for the fields.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamp {
+pub(crate) struct Stamp/*>FrameStamp*/ {
     pub flags: u16,
     pub journal: JournalId,
     pub flushed_through: u64,
     pub live_from: u64,
     pub generation_first: u64,
     pub continues_after: u64,
-    pub metadata_before: MetadataBefore,
-    /// The alignment of the file.
-    pub block: u32,
-    /// Behind the directory, for that of the frame before.
-    pub room_behind: usize,
+    pub metadata_before/*>last_metadata_frame*/: MetadataBefore,
+    /// The alignment of the file, to which the frame is padded.
+    pub block/*>block_bytes*/: u32,
+    /// The space to leave after the directory, for a copy of the previous frame's directory.
+    pub room_behind/*>previous_directory_bytes*/: usize,
 }
 
-/// A frame that is being filled.
-pub(crate) struct Builder {
+/// Builds one journal frame in the buffer from which it is written.
+pub(crate) struct Builder/*>FrameBuilder*/ {
     buf: AlignedBuf,
     generation: u64,
     sequence: u64,
+    /// The value that is XORed into the CRCs of this frame.
     seed: u32,
     rows: Vec<Row>,
-    entries: u32,
+    entries/*>entry_count*/: u32,
 }
 
-/// Where a group's rows are in the frame that is being filled; kept with the group.
+/// The indexes of a group's directory rows in the open frame. Each group keeps one, which saves a
+/// search.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct RowHint {
+    /// The frame for which the indexes are valid.
     sequence: u64,
-    own: Option<u32>,
-    carried: Option<u32>,
+    /// The row of the group's newly appended entries.
+    own/*>new_row*/: Option<u32>,
+    /// The row of the group's carried entries.
+    carried/*>carried_row*/: Option<u32>,
 }
 
 impl Builder {
+    /// Starts an empty frame in `buf`, whose contents are discarded.
     pub(crate) fn new(mut buf: AlignedBuf, generation: u64, sequence: u64) -> Self {
         buf.set_len(0);
         buf.extend_zeros(HEADER_BYTES);
@@ -196,39 +233,43 @@ impl Builder {
         self.entries == 0
     }
 
-    /// The frame's bytes, before padding, if one more entry with this much data went in.
-    pub(crate) fn bytes_with(&self, data: usize) -> usize {
-        let entries = self.buf.len() + ENTRY_BYTES + data.next_multiple_of(ALIGN);
-        entries + DIRECTORY_BYTES + (self.rows.len() + 1) * ROW_BYTES
+    /// Returns the size that the frame would have with one more entry and directory row, without
+    /// padding.
+    pub(crate) fn bytes_with/*>bytes_with_entry*/(&self, data_bytes: usize) -> usize {
+        let entries_end = self.buf.len() + ENTRY_BYTES + data_bytes.next_multiple_of(ALIGN);
+        entries_end + DIRECTORY_BYTES + (self.rows.len() + 1) * ROW_BYTES
     }
 
-    /// Copies an entry into the frame: the one copy that is made of it. Gives the CRC32C of larger data.
-    pub(crate) fn put(&mut self, head: &EntryHead, data: &[u8], hint: &mut RowHint) -> Option<u32> {
+    /// Copies an entry into the frame, which is the journal's only copy operation. Returns the
+    /// CRC32C of `data` if it is large.
+    pub(crate) fn put/*>add_entry*/(&mut self, header: &EntryHead, data: &[u8], hint: &mut RowHint) -> Option<u32> {
         self.reserve(self.bytes_with(data.len()));
-        let at = self.buf.len();
-        let end = at + ENTRY_BYTES + data.len();
+        let start = self.buf.len();
+        let end = start + ENTRY_BYTES + data.len();
         self.buf.extend_zeros(ENTRY_BYTES);
         self.buf.extend_from_slice(data);
-        let bytes = &mut self.buf[at..end];
+        let bytes = &mut self.buf[start..end];
         put(bytes, 4, count_u32(data.len()).to_le_bytes());
-        put(bytes, 8, head.group.0.to_le_bytes());
-        put(bytes, 16, head.index.0.to_le_bytes());
-        put(bytes, 24, head.term.0.to_le_bytes());
-        put(bytes, 32, head.base_offset.0.to_le_bytes());
-        put(bytes, 40, head.next_offset.0.to_le_bytes());
-        put(bytes, 48, head.placement_epoch.to_le_bytes());
-        put(bytes, 52, [head.payload.to_u8()]);
-        put(bytes, 53, [if head.carried { ENTRY_CARRIED } else { 0 }]);
+        put(bytes, 8, header.group.0.to_le_bytes());
+        put(bytes, 16, header.index.0.to_le_bytes());
+        put(bytes, 24, header.term.0.to_le_bytes());
+        put(bytes, 32, header.base_offset.0.to_le_bytes());
+        put(bytes, 40, header.next_offset.0.to_le_bytes());
+        put(bytes, 48, header.placement_epoch.to_le_bytes());
+        put(bytes, 52, [header.payload.to_u8()]);
+        put(bytes, 53, [if header.carried { ENTRY_CARRIED } else { 0 }]);
         put(bytes, 56, self.sequence.to_le_bytes());
-        let (sum, of_data) = sum_entry(&bytes[4..], ENTRY_BYTES - 4);
-        put(bytes, 0, (sum ^ self.seed).to_le_bytes());
+        // The checksum covers everything after its own four bytes.
+        let (crc, data_crc) = sum_entry(&bytes[4..], ENTRY_BYTES - 4);
+        put(bytes, 0, (crc ^ self.seed).to_le_bytes());
         self.buf.pad_to(ALIGN);
         self.entries += 1;
-        self.note(head, hint);
-        of_data
+        self.note(header, hint);
+        data_crc
     }
 
-    fn note(&mut self, head: &EntryHead, hint: &mut RowHint) {
+    /// Adds an entry to its group's directory row, and creates the row if needed.
+    fn note/*>update_directory*/(&mut self, header: &EntryHead, hint: &mut RowHint) {
         if hint.sequence != self.sequence {
             *hint = RowHint {
                 sequence: self.sequence,
@@ -236,43 +277,48 @@ impl Builder {
                 carried: None,
             };
         }
-        let slot = if head.carried {
+        let slot = if header.carried {
             &mut hint.carried
         } else {
             &mut hint.own
         };
-        let place = *slot.get_or_insert_with(|| {
+        let row_index = *slot.get_or_insert_with(|| {
             self.rows.push(Row {
-                group: head.group,
+                group: header.group,
                 first: LogIndex(0),
                 last: LogIndex(0),
                 base_offset: Offset(0),
                 next_offset: Offset(0),
                 entries: 0,
                 has_record: false,
-                carried: head.carried,
-                placement_epoch: head.placement_epoch,
+                carried: header.carried,
+                placement_epoch: header.placement_epoch,
                 last_term: Term(0),
             });
             count_u32(self.rows.len() - 1)
         });
-        let row = &mut self.rows[place as usize];
-        assert_eq!(row.group, head.group);
+        let row = &mut self.rows[row_index as usize];
+        assert_eq!(row.group, header.group);
         row.entries += 1;
-        if head.payload == Payload::GroupRecord {
+        if header.payload == Payload::GroupRecord {
             row.has_record = true;
             return;
         }
-        if row.first == LogIndex(0) || head.index < row.first {
-            row.first = head.index;
-            row.base_offset = head.base_offset;
+        if row.first == LogIndex(0) || header.index < row.first {
+            row.first = header.index;
+            row.base_offset = header.base_offset;
         }
-        if !head.carried || head.index > row.last {
-            (row.last, row.last_term, row.next_offset) = (head.index, head.term, head.next_offset);
+        // A new entry is always the group's last, even with a lower index, because it truncates the
+        // log.
+        if !header.carried || header.index > row.last {
+                        row.last = header.index;
+                        row.last_term = header.term;
+                        row.next_offset = header.next_offset;
         }
     }
 
-    /// Grows by doubling, so that a buffer that is used again soon fits every frame.
+    /// Grows the buffer to at least `bytes`. It grows to a power of two, so that a reused buffer
+    /// soon fits every frame.
     fn reserve(&mut self, bytes: usize) {
         if bytes <= self.buf.capacity() {
             return;
@@ -282,15 +328,15 @@ impl Builder {
         self.buf = larger;
     }
 
-    /// Adds directory, header and padding.
+    /// Writes the directory, header and padding, and returns the frame with its directory rows.
     pub(crate) fn finish(mut self, stamp: &Stamp) -> (AlignedBuf, Vec<Row>) {
-        let directory_at = self.buf.len();
+        let directory_position = self.buf.len();
         let directory_bytes = DIRECTORY_BYTES + self.rows.len() * ROW_BYTES;
         let block = stamp.block as usize;
-        let end = directory_at + directory_bytes;
+        let end = directory_position + directory_bytes;
         self.reserve((end + stamp.room_behind).next_multiple_of(block));
         self.buf.extend_zeros(directory_bytes + stamp.room_behind);
-        let directory = &mut self.buf[directory_at..end];
+        let directory = &mut self.buf[directory_position..end];
         put(directory, 0, *DIRECTORY_MAGIC);
         put(directory, 4, count_u32(self.rows.len()).to_le_bytes());
         put(directory, 16, self.sequence.to_le_bytes());
@@ -301,8 +347,8 @@ impl Builder {
         {
             put_row(row, bytes);
         }
-        let sum = crc32c(&directory[16..]) ^ self.seed;
-        put(directory, 8, sum.to_le_bytes());
+        let crc = crc32c(&directory[16..]) ^ self.seed;
+        put(directory, 8, crc.to_le_bytes());
         self.buf.pad_to(block);
         let header = FrameHeader {
             flags: stamp.flags,
@@ -315,7 +361,7 @@ impl Builder {
             continues_after: stamp.continues_after,
             bytes: count_u32(self.buf.len()),
             entries: self.entries,
-            directory_at: count_u32(directory_at),
+            directory_at: count_u32(directory_position),
             rows: count_u32(self.rows.len()),
             metadata_before: stamp.metadata_before,
         };
@@ -325,7 +371,7 @@ impl Builder {
     }
 }
 
-fn put_row(row: &Row, bytes: &mut [u8]) {
+fn put_row/*>encode_row*/(row: &Row, bytes: &mut [u8]) {
     let mut flags = 0;
     if row.has_record {
         flags |= ROW_RECORD;
@@ -343,7 +389,8 @@ fn put_row(row: &Row, bytes: &mut [u8]) {
     put(bytes, 48, row.placement_epoch.to_le_bytes());
 }
 
-fn put_header(header: &FrameHeader, bytes: &mut [u8]) {
+/// Writes a frame header into `bytes`, including its checksum.
+fn put_header/*>encode_header*/(header: &FrameHeader, bytes: &mut [u8]) {
     bytes.fill(0);
     put(bytes, 0, *MAGIC);
     put(bytes, 8, VERSION.to_le_bytes());
@@ -360,19 +407,20 @@ fn put_header(header: &FrameHeader, bytes: &mut [u8]) {
     put(bytes, 80, header.directory_at.to_le_bytes());
     put(bytes, 84, header.rows.to_le_bytes());
     put(bytes, 88, header.metadata_before.0.to_le_bytes());
-    let sum = crc32c(bytes);
-    put(bytes, 12, sum.to_le_bytes());
+    let crc = crc32c(bytes);
+    put(bytes, 12, crc.to_le_bytes());
 }
 
-/// A frame's header, if these bytes begin with one that is sound.
+/// Parses the frame header at the start of `bytes`. Returns None unless it is valid.
 pub(crate) fn parse_header(bytes: &[u8]) -> Option<FrameHeader> {
     let mut copy: [u8; HEADER_BYTES] = get(bytes, 0)?;
     if &copy[..8] != MAGIC {
         return None;
     }
-    let sum = get_u32(&copy, 12)?;
+    let crc = get_u32(&copy, 12)?;
+    // The checksum was computed with its own field set to zero.
     put(&mut copy, 12, [0; 4]);
-    if crc32c(&copy) != sum || get_u16(&copy, 8)? != VERSION {
+    if crc32c(&copy) != crc || get_u16(&copy, 8)? != VERSION {
         return None;
     }
     let header = FrameHeader {
@@ -390,35 +438,36 @@ pub(crate) fn parse_header(bytes: &[u8]) -> Option<FrameHeader> {
         rows: get_u32(&copy, 84)?,
         metadata_before: MetadataBefore(get_u64(&copy, 88)?),
     };
-    let sound = header.bytes as usize >= HEADER_BYTES + DIRECTORY_BYTES
+    let is_consistent = header.bytes as usize >= HEADER_BYTES + DIRECTORY_BYTES
         && header.directory_at as usize >= HEADER_BYTES
         && header.directory_at < header.bytes
         && header.flushed_through < header.sequence;
-    sound.then_some(header)
+    is_consistent.then_some(header)
 }
 
-/// An entry in a frame that is in memory.
+/// A verified journal entry, whose data are borrowed from its frame.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Parsed<'a> {
-    pub head: EntryHead,
+pub(crate) struct Parsed/*>ParsedJournalEntry*/<'a> {
+    pub head/*>header*/: EntryHead,
     pub data: &'a [u8],
-    /// From one entry to the next.
+    /// The distance in bytes from the start of this entry to the next.
     pub stride: usize,
 }
 
-/// The entry at the start of `bytes`, if it belongs to this frame and is sound.
+/// Parses the entry at the start of `bytes`. Returns None unless it is intact and belongs to the
+/// frame `sequence`.
 pub(crate) fn parse_entry(bytes: &[u8], seed: u32, sequence: u64) -> Option<Parsed<'_>> {
     if get_u64(bytes, 56)? != sequence {
         return None;
     }
     let data_bytes = get_u32(bytes, 4)? as usize;
     let end = ENTRY_BYTES.checked_add(data_bytes)?;
-    let summed = bytes.get(4..end)?;
-    if !is_sum_of(summed, get_u32(bytes, 0)? ^ seed) {
+    let checksummed = bytes.get(4..end)?;
+    if !is_sum_of(checksummed, get_u32(bytes, 0)? ^ seed) {
         return None;
     }
     let [kind, flags] = get(bytes, 52)?;
-    let head = EntryHead {
+    let header = EntryHead {
         group: GroupId(get_u64(bytes, 8)?),
         index: LogIndex(get_u64(bytes, 16)?),
         term: Term(get_u64(bytes, 24)?),
@@ -429,21 +478,22 @@ pub(crate) fn parse_entry(bytes: &[u8], seed: u32, sequence: u64) -> Option<Pars
         carried: flags & ENTRY_CARRIED != 0,
     };
     Some(Parsed {
-        head,
+        head: header,
         data: bytes.get(ENTRY_BYTES..end)?,
         stride: end.next_multiple_of(ALIGN),
     })
 }
 
-/// The directory at the start of `bytes`, if it belongs to this frame and is sound.
+/// Parses the directory at the start of `bytes`. Returns None unless it is intact and belongs to
+/// the frame `sequence`.
 pub(crate) fn parse_directory(bytes: &[u8], seed: u32, sequence: u64) -> Option<Vec<Row>> {
     if get::<4>(bytes, 0)? != *DIRECTORY_MAGIC || get_u64(bytes, 16)? != sequence {
         return None;
     }
-    let rows = get_u32(bytes, 4)? as usize;
-    let end = rows.checked_mul(ROW_BYTES)?.checked_add(DIRECTORY_BYTES)?;
-    let summed = bytes.get(16..end)?;
-    if crc32c(summed) ^ seed != get_u32(bytes, 8)? {
+    let row_count = get_u32(bytes, 4)? as usize;
+    let end = row_count.checked_mul(ROW_BYTES)?.checked_add(DIRECTORY_BYTES)?;
+    let checksummed = bytes.get(16..end)?;
+    if crc32c(checksummed) ^ seed != get_u32(bytes, 8)? {
         return None;
     }
     bytes
@@ -453,6 +503,7 @@ pub(crate) fn parse_directory(bytes: &[u8], seed: u32, sequence: u64) -> Option<
         .collect()
 }
 
+/// Decodes one directory row. The term is not stored, so it is 0.
 fn parse_row(bytes: &[u8]) -> Option<Row> {
     let flags = get_u32(bytes, 44)?;
     Some(Row {
@@ -469,24 +520,25 @@ fn parse_row(bytes: &[u8]) -> Option<Row> {
     })
 }
 
-/// Whether a whole frame is good: `bytes` are exactly the frame's.
+/// Returns the entries of a frame, or None if its directory or any entry is corrupt. `bytes` must
+/// be exactly the frame.
 pub(crate) fn parse_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<Vec<Parsed<'a>>> {
     assert_eq!(count(bytes.len()), u64::from(header.bytes));
     let seed = seed(header.generation, header.sequence);
-    let directory_at = index(u64::from(header.directory_at));
-    let rows = parse_directory(bytes.get(directory_at..)?, seed, header.sequence)?;
-    let in_rows: u64 = rows.iter().map(|row| u64::from(row.entries)).sum();
-    if count(rows.len()) != u64::from(header.rows) || in_rows != u64::from(header.entries) {
+    let directory_position = index(u64::from(header.directory_at));
+    let rows = parse_directory(bytes.get(directory_position..)?, seed, header.sequence)?;
+    let entry_count: u64 = rows.iter().map(|row| u64::from(row.entries)).sum();
+    if count(rows.len()) != u64::from(header.rows) || entry_count != u64::from(header.entries) {
         return None;
     }
     let mut entries = Vec::new();
-    let mut at = HEADER_BYTES;
-    while at < directory_at {
-        let entry = parse_entry(bytes.get(at..directory_at)?, seed, header.sequence)?;
-        at += entry.stride;
+    let mut position = HEADER_BYTES;
+    while position < directory_position {
+        let entry = parse_entry(bytes.get(position..directory_position)?, seed, header.sequence)?;
+        position += entry.stride;
         entries.push(entry);
     }
-    (at == directory_at && count(entries.len()) == in_rows).then_some(entries)
+    (position == directory_position && count(entries.len()) == entry_count).then_some(entries)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Frames: round trip, every flipped bit, and what is found in a broken one.
+//! Tests of frames: the round trip, every flipped bit, and the fragments of a corrupt frame.
 
 use super::*;
 use crate::journal::remains::find_remains;
 
-fn head(group: u64, index: u64) -> EntryHead {
+fn head/*>batch_header*/(group: u64, index: u64) -> EntryHead {
     EntryHead {
         group: GroupId(group),
         index: LogIndex(index),
@@ -16,13 +16,14 @@ fn head(group: u64, index: u64) -> EntryHead {
     }
 }
 
-fn build() -> Vec<u8> {
+/// Builds frame 7 of generation `0xfeed`, with three entries of two groups.
+fn build/*>build_frame*/() -> Vec<u8> {
     let mut builder = Builder::new(AlignedBuf::with_capacity(4096), 0xfeed, 7);
-    let mut a = RowHint::default();
-    let mut b = RowHint::default();
-    builder.put(&head(1, 5), b"five", &mut a);
-    builder.put(&head(2, 1), &[9; 700], &mut b);
-    builder.put(&head(1, 6), b"sixth one", &mut a);
+    let mut first_hint = RowHint::default();
+    let mut second_hint = RowHint::default();
+    builder.put(&head(1, 5), b"five", &mut first_hint);
+    builder.put(&head(2, 1), &[9; 700], &mut second_hint);
+    builder.put(&head(1, 6), b"sixth one", &mut first_hint);
     let stamp = Stamp {
         flags: 0,
         journal: JournalId(3),
@@ -41,7 +42,8 @@ fn build() -> Vec<u8> {
     buf.to_vec()
 }
 
-fn good(bytes: &[u8]) -> Option<Vec<(GroupId, LogIndex, Vec<u8>)>> {
+/// Returns the group, index and data of each entry, or None if the frame is corrupt.
+fn good/*>parse_intact*/(bytes: &[u8]) -> Option<Vec<(GroupId, LogIndex, Vec<u8>)>> {
     let header = parse_header(bytes)?;
     let frame = bytes.get(..header.bytes as usize)?;
     Some(
@@ -63,30 +65,30 @@ fn round_trip() {
 #[test]
 fn every_flipped_bit_is_seen_or_harmless() {
     let bytes = build();
-    let whole = good(&bytes).unwrap();
-    for at in 0..bytes.len() {
+    let original = good(&bytes).unwrap();
+    for position in 0..bytes.len() {
         for bit in 0..8 {
             let mut flipped = bytes.clone();
-            flipped[at] ^= 1 << bit;
+            flipped[position] ^= 1 << bit;
             if let Some(entries) = good(&flipped) {
-                assert_eq!(entries, whole, "byte {at} bit {bit}");
+                assert_eq!(entries, original, "byte {position} bit {bit}");
             } else {
-                let remains = find_remains(&flipped, 0xfeed, 7, 4096);
-                for entry in &remains.entries {
-                    assert!(whole.iter().any(|w| w.2 == entry.data));
+                let fragments = find_remains(&flipped, 0xfeed, 7, 4096);
+                for entry in &fragments.entries {
+                    assert!(original.iter().any(|expected| expected.2 == entry.data));
                 }
                 assert!(
-                    remains.entries.len() == 3 || (remains.rows.is_some()),
-                    "byte {at}: a flipped entry is named by the directory"
+                    fragments.entries.len() == 3 || (fragments.rows.is_some()),
+                    "byte {position}: a flipped entry is named by the directory"
                 );
-                assert_eq!(remains.is_complete(), remains.entries.len() == 3);
+                assert_eq!(fragments.is_complete(), fragments.entries.len() == 3);
             }
         }
     }
 }
 
 #[test]
-fn a_cut_frame_is_not_good() {
+fn a_cut_frame_is_not_good/*>a_torn_frame_is_rejected*/() {
     let bytes = build();
     for cut in 0..bytes.len() {
         let mut torn = bytes.clone();

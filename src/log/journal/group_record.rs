@@ -1,4 +1,4 @@
-//! The group record: what makes a group exist, and what it must never forget.
+//! The group record: the journal entry that makes a group exist, and stores its durable state.
 
 use bytes::Bytes;
 use corelog_base::{HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId};
@@ -6,47 +6,59 @@ use corelog_base::{HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, 
 use crate::codec::{count_u32, get, get_i32, get_i64, get_u16, get_u32, get_u64, put};
 use crate::{CorruptRange, Position};
 
+/// The format version of a record without a replica id and members.
 const VERSION: u16 = 1;
-/// With the replica's id and members behind the corrupt ranges.
+/// The format version that has the replica's id and the members after the corrupt ranges.
 const VERSION_WITH_MEMBERS: u16 = 2;
+/// The flag bit of [`GroupRecord::removed`].
 const FLAG_REMOVED: u16 = 1;
+/// The flag bit of [`GroupRecord::replaced`].
 const FLAG_REPLACED: u16 = 2;
-const FLAG_FORGETFUL: u16 = 4;
-/// The last entry stands behind everything else.
-const FLAG_LAST: u16 = 8;
+/// The flag bit of [`GroupRecord::forgetful`].
+const FLAG_FORGETFUL/*>FLAG_LOST_STATE*/: u16 = 4;
+/// The flag bit of a record that ends with the position of the last entry.
+const FLAG_LAST/*>FLAG_HAS_LAST*/: u16 = 8;
+/// The size of the fields that precede the corrupt ranges.
 const FIXED_BYTES: usize = 104;
 const CORRUPT_RANGE_BYTES: usize = 32;
-/// More ranges than this are joined: the group is fenced in any case.
+/// The maximum number of corrupt ranges in a record. Further ranges are merged, since the group is
+/// fenced in any case.
 pub(crate) const CORRUPT_RANGES_MAX: usize = 64;
 
+/// The durable state of a group apart from its entries, as stored in the journal. The newest record
+/// counts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GroupRecord {
     pub topic: TopicId,
     pub partition: PartitionIndex,
     pub hard_state: HardState,
     pub start: LogStart,
+    /// The last entry that is known to be durable in segments.
     pub settled: Position,
+    /// The ranges of entries that were lost to corruption.
     pub corruption: Vec<CorruptRange>,
-    /// The group was deleted: nothing of it counts any more.
+    /// The group was deleted, so recovery ignores all its entries.
     pub removed: bool,
-    /// Only with `removed`: the group lives on, with the log that this record tells of. Its folder lies
-    /// beside the old one, or has taken its place.
+    /// A snapshot has replaced the old log with the one that this record describes. Set only
+    /// together with `removed`. The new directory is beside the old one, or has replaced it.
     pub replaced: bool,
-    /// See [`crate::RestoredGroup::has_lost_state`].
-    pub forgetful: bool,
-    /// See [`crate::RestoredGroup::replica`].
+    /// The replica has lost an earlier log. See [`crate::RestoredGroup::has_lost_state`].
+    pub forgetful/*>has_lost_state*/: bool,
+    /// The id of the replica that owns the log. See [`crate::RestoredGroup::replica`].
     pub replica: u64,
-    /// See [`crate::RestoredGroup::members`].
+    /// The last committed membership entry. See [`crate::RestoredGroup::members`].
     pub members: Option<(LogIndex, Bytes)>,
-    /// The last entry that is in frames up to this one, or in a segment: a start misses what is lost of them. The
-    /// first releases don't say it.
+    /// The last entry in a segment or in the frames through this one, so that recovery can detect
+    /// lost entries. The first releases don't write it.
     pub last: Option<Position>,
 }
 
 impl GroupRecord {
-    /// Where the log starts. Records that were only in memory are gone, and the start may lie behind them. What is
-    /// corrupt is kept as it was.
-    pub(crate) fn possible_start(&self, last: Position, corruption: &[CorruptRange]) -> LogStart {
+    /// Returns the log start for a recovered log that ends at `last`.
+    ///
+    /// A crash loses records that were only in memory, so the stored start may lie past the end and
+    /// is clamped. A corrupt log keeps its stored start.
+    pub(crate) fn possible_start/*>recovered_log_start*/(&self, last: Position, corruption: &[CorruptRange]) -> LogStart {
         if corruption.is_empty() {
             start_within(self.start, last)
         } else {
@@ -54,10 +66,11 @@ impl GroupRecord {
         }
     }
 
+    /// Encodes the record in the lowest format version that can hold it.
     pub(crate) fn encode(&self) -> Vec<u8> {
         assert!(self.corruption.len() <= CORRUPT_RANGES_MAX);
         let mut bytes = vec![0u8; FIXED_BYTES + self.corruption.len() * CORRUPT_RANGE_BYTES];
-        // The first release reads a group whose members have never changed.
+        // This keeps a group whose members have never changed readable by the first release.
         let version = if self.replica == 0 && self.members.is_none() {
             VERSION
         } else {
@@ -79,9 +92,9 @@ impl GroupRecord {
         put(&mut bytes, 0, version.to_le_bytes());
         let removed = u16::from(self.removed) * FLAG_REMOVED;
         let replaced = u16::from(self.replaced) * FLAG_REPLACED;
-        let forgetful = u16::from(self.forgetful) * FLAG_FORGETFUL;
+        let lost_state = u16::from(self.forgetful) * FLAG_FORGETFUL;
         let last = u16::from(self.last.is_some()) * FLAG_LAST;
-        let flags = removed | replaced | forgetful | last;
+        let flags = removed | replaced | lost_state | last;
         put(&mut bytes, 2, flags.to_le_bytes());
         put(&mut bytes, 4, self.partition.0.to_le_bytes());
         put(&mut bytes, 8, self.topic.0);
@@ -99,51 +112,51 @@ impl GroupRecord {
             96,
             count_u32(self.corruption.len()).to_le_bytes(),
         );
-        for (range, at) in self
+        for (range, position) in self
             .corruption
             .iter()
             .zip((FIXED_BYTES..).step_by(CORRUPT_RANGE_BYTES))
         {
-            put(&mut bytes, at, range.first.0.to_le_bytes());
-            put(&mut bytes, at + 8, range.last.0.to_le_bytes());
-            put(&mut bytes, at + 16, range.base_offset.0.to_le_bytes());
-            put(&mut bytes, at + 24, range.next_offset.0.to_le_bytes());
+            put(&mut bytes, position, range.first.0.to_le_bytes());
+            put(&mut bytes, position + 8, range.last.0.to_le_bytes());
+            put(&mut bytes, position + 16, range.base_offset.0.to_le_bytes());
+            put(&mut bytes, position + 24, range.next_offset.0.to_le_bytes());
         }
         bytes
     }
 
-    /// None if the bytes are not a record of a version that is known.
+    /// Decodes a record. Returns None if it is malformed or has an unknown version.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let has_members = match get_u16(bytes, 0)? {
             VERSION => false,
             VERSION_WITH_MEMBERS => true,
             _ => return None,
         };
-        let corrupt = get_u32(bytes, 96)? as usize;
-        if corrupt > CORRUPT_RANGES_MAX {
+        let range_count = get_u32(bytes, 96)? as usize;
+        if range_count > CORRUPT_RANGES_MAX {
             return None;
         }
         let corruption = (FIXED_BYTES..)
             .step_by(CORRUPT_RANGE_BYTES)
-            .take(corrupt)
-            .map(|at| {
+            .take(range_count)
+            .map(|position| {
                 Some(CorruptRange {
-                    first: LogIndex(get_u64(bytes, at)?),
-                    last: LogIndex(get_u64(bytes, at + 8)?),
-                    base_offset: Offset(get_i64(bytes, at + 16)?),
-                    next_offset: Offset(get_i64(bytes, at + 24)?),
+                    first: LogIndex(get_u64(bytes, position)?),
+                    last: LogIndex(get_u64(bytes, position + 8)?),
+                    base_offset: Offset(get_i64(bytes, position + 16)?),
+                    next_offset: Offset(get_i64(bytes, position + 24)?),
                 })
             })
             .collect::<Option<Vec<_>>>()?;
-        let at = FIXED_BYTES + corrupt * CORRUPT_RANGE_BYTES;
+        let position = FIXED_BYTES + range_count * CORRUPT_RANGE_BYTES;
         let (replica, members, end) = match (has_members, get_u32(bytes, 100)? as usize) {
-            (false, _) => (0, None, at),
-            (true, 0) => (get_u64(bytes, at)?, None, at + 8),
+            (false, _) => (0, None, position),
+            (true, 0) => (get_u64(bytes, position)?, None, position + 8),
             (true, length) => {
-                let index = LogIndex(get_u64(bytes, at + 8)?);
-                let end = (at + 16).checked_add(length)?;
-                let members = Bytes::copy_from_slice(bytes.get(at + 16..end)?);
-                (get_u64(bytes, at)?, Some((index, members)), end)
+                let index = LogIndex(get_u64(bytes, position + 8)?);
+                let end = (position + 16).checked_add(length)?;
+                let members = Bytes::copy_from_slice(bytes.get(position + 16..end)?);
+                (get_u64(bytes, position)?, Some((index, members)), end)
             }
         };
         let flags = get_u16(bytes, 2)?;
@@ -176,16 +189,17 @@ impl GroupRecord {
     }
 }
 
-fn get_position(bytes: &[u8], at: usize) -> Option<Position> {
+/// Decodes an index, a term and a next offset at the byte `position`.
+fn get_position/*>get_log_position*/(bytes: &[u8], position: usize) -> Option<Position> {
     Some(Position {
-        index: LogIndex(get_u64(bytes, at)?),
-        term: Term(get_u64(bytes, at + 8)?),
-        next_offset: Offset(get_i64(bytes, at + 16)?),
+        index: LogIndex(get_u64(bytes, position)?),
+        term: Term(get_u64(bytes, position + 8)?),
+        next_offset: Offset(get_i64(bytes, position + 16)?),
     })
 }
 
-/// The log start, as far as a log that ends with `last` can have it.
-pub(crate) fn start_within(start: LogStart, last: Position) -> LogStart {
+/// Limits a log start so that it does not lie past a log that ends at `last`.
+pub(crate) fn start_within/*>clamp_log_start*/(start: LogStart, last: Position) -> LogStart {
     let offset = start.offset.min(last.next_offset);
     if start.index <= last.index.next() {
         return LogStart { offset, ..start };
@@ -240,14 +254,14 @@ mod tests {
         };
         let bytes = record.encode();
         for (replica, length) in [(0, 136), (7, 144)] {
-            let alone = GroupRecord {
+            let minimal = GroupRecord {
                 replica,
                 members: None,
                 last: None,
                 ..record.clone()
             };
-            assert_eq!(alone.encode().len(), length);
-            assert_eq!(GroupRecord::decode(&alone.encode()), Some(alone));
+            assert_eq!(minimal.encode().len(), length);
+            assert_eq!(GroupRecord::decode(&minimal.encode()), Some(minimal));
         }
         assert_eq!(GroupRecord::decode(&bytes), Some(record));
         for cut in 0..bytes.len() {

@@ -1,66 +1,76 @@
-//! How many files a journal has and how large they are. Decided here without I/O; the grower in
-//! `write` does it. Large frames extend a file by themselves: see `extension.rs`.
+//! Decides how many files a journal has, and how large they are. The grower task in `write` does
+//! the I/O. Large frames extend a file by themselves: see `extension.rs`.
 //!
-//! A journal takes `files_max` files of `Allowance::file_bytes`, and leaves the disk's reserve alone.
-//! Two things go beyond that, because nothing could move without them: a frame that is built
-//! already, and the next file of a journal that has nothing to release. So votes, opening entries
-//! and what a release carries always find a place, and with them whatever frees the disk.
+//! A journal uses `files_max` files of [`Allowance::file_bytes`], and leaves the disk's reserve
+//! alone. It exceeds these limits in two cases, because it could not make progress otherwise: for a
+//! frame that is already built, and for the next file of a journal that has nothing to release. So
+//! there is always space for votes, opening entries and carried entries, and thus for operations
+//! that free disk space.
 
 use std::path::PathBuf;
 
 use corelog_base::Monotonic;
 use corelog_rt::File;
 
+use super::headroom::{NEW_ENTRY_EIGHTHS, USABLE_QUARTERS};
 use super::state::{Journal, JournalFile};
 use crate::codec::count;
 
-/// For small frames, files are extended ahead of use by at least this.
-const AHEAD_BYTES: u64 = 32 << 20;
-/// The longest step of that, and the shortest.
-const EXTEND_BYTES: u64 = 8 << 20;
+/// The minimum amount of zeros to keep ahead of the write position while frames are small.
+const AHEAD_BYTES/*>PREWRITE_AHEAD_BYTES*/: u64 = 32 << 20;
+/// The largest step by which a file is extended with zeros.
+const EXTEND_BYTES/*>EXTEND_BYTES_MAX*/: u64 = 8 << 20;
+/// The smallest step by which a file is extended with zeros.
 const EXTEND_BYTES_MIN: u64 = 1 << 20;
+/// The current file is truncated to a multiple of this size when space is short.
+const SHORTEN_UNIT_BYTES: u64 = 1 << 20;
 
-/// What the grower does next.
-pub(crate) enum Grow {
+/// The next operation on the journal's files, which the grower task carries out.
+pub(crate) enum Grow/*>GrowthStep*/ {
+    /// Write zeros to the byte range `from..to` of a file.
     Extend {
         file: File,
         number: u32,
         from: u64,
         to: u64,
     },
+    /// Truncate a file to `to` bytes.
     Shorten {
         file: File,
         to: u64,
     },
+    /// Create a free file.
     Create {
         number: u32,
         path: PathBuf,
     },
+    /// Delete a surplus free file.
     Remove {
         path: PathBuf,
     },
+    /// Wait for a notification.
     Nothing,
 }
 
-/// What the disk has for a journal.
+/// The disk space that a journal may use, and its pending requests to the grower task.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Allowance {
-    /// A file that is this full is left for the next one. At most the options' size.
+pub(crate) struct Allowance/*>SpaceAllowance*/ {
+    /// The size at which the journal rolls to the next file. At most the configured size.
     pub(super) file_bytes: u64,
-    /// What may be taken until the disk is looked at again.
+    /// The disk space that the journal may still allocate before the next check of free space.
     spare_bytes: u64,
-    /// The journal gives back what it can do without.
-    is_short: bool,
-    /// The disk took nothing more: it is asked again after the next look.
-    has_refused: bool,
-    /// Files beyond the maximum, for what no release can move out of the journal.
-    pub(super) held_files: u64,
-    /// A trim waits for a part of the headroom.
-    pub(super) is_asked_to_lend: bool,
-    /// How long the next frame needs the free file to be; 0 if any length will do.
-    pub(super) wanted_bytes: u64,
-    /// The grower is at work.
-    pub(super) grows: bool,
+    /// Disk space is short, so the journal shrinks to its minimum.
+    is_short/*>is_short_of_space*/: bool,
+    /// The disk is out of space, so nothing is allocated before the next check of free space.
+    has_refused/*>is_growth_paused*/: bool,
+    /// The number of files allowed beyond the maximum, for entries that cannot be settled yet.
+    pub(super) held_files/*>extra_files*/: u64,
+    /// A deletion of segments waits for the journal to return some headroom to the file system.
+    pub(super) is_asked_to_lend/*>is_loan_requested*/: bool,
+    /// The length that the next frame requires of the free file, or 0 if any length will do.
+    pub(super) wanted_bytes/*>free_file_bytes_min*/: u64,
+    /// The grower task is carrying out a step.
+    pub(super) grows/*>is_growing*/: bool,
 }
 
 impl Allowance {
@@ -79,7 +89,8 @@ impl Allowance {
 }
 
 impl Journal {
-    /// A file that is this full is left for the next one, in bytes.
+    /// Returns the size at which the journal rolls to the next file. It is smaller while space is
+    /// short.
     pub(crate) fn file_bytes(&self) -> u64 {
         if self.room.is_short {
             self.first_bytes()
@@ -88,22 +99,24 @@ impl Journal {
         }
     }
 
-    /// How much of a new file is prewritten before it is used.
-    pub(crate) fn first_bytes(&self) -> u64 {
+    /// Returns how much of a new file is prewritten before it is used.
+    pub(crate) fn first_bytes/*>initial_file_bytes*/(&self) -> u64 {
         self.options.prewrite_bytes.min(self.room.file_bytes)
     }
 
-    pub(crate) fn is_short(&self) -> bool {
+    /// Returns whether the journal keeps to its minimum size for lack of disk space.
+    pub(crate) fn is_short/*>is_short_of_space*/(&self) -> bool {
         self.room.is_short
     }
 
-    /// How far new entries may fill the current file while there is no free one.
+    /// Returns the position up to which new entries may fill the current file while there is no
+    /// free one.
     pub(super) fn end_of_new_entries(&self, current: &JournalFile) -> u64 {
-        self.file_bytes().max(current.prewritten) / 8 * 5
+        self.file_bytes().max(current.prewritten) / 8 * NEW_ENTRY_EIGHTHS
     }
 
-    /// About how many bytes of new entries find room without more zeros, or another file.
-    pub(crate) fn room_bytes(&self) -> u64 {
+    /// Estimates how many bytes of new entries fit without more zeros or another file.
+    pub(crate) fn room_bytes/*>available_bytes*/(&self) -> u64 {
         let Some(current) = self.files.back() else {
             return 0;
         };
@@ -122,83 +135,90 @@ impl Journal {
         end.saturating_sub(current.used)
     }
 
-    /// Whether an entry of `bytes` has a place: one that is larger than a file makes that one longer,
-    /// for which a short disk has no room.
-    pub(crate) fn can_hold(&self, bytes: u64) -> bool {
-        !self.room.is_short || bytes <= self.first_bytes() / 4 * 3
+    /// Returns whether the journal can store an entry of this size. An oversized entry extends its
+    /// file, which is impossible while space is short.
+    pub(crate) fn can_hold/*>can_hold_entry*/(&self, bytes: u64) -> bool {
+        !self.room.is_short || bytes <= self.first_bytes() / 4 * USABLE_QUARTERS
     }
 
-    /// The disk was looked at: so much of it is this journal's to take. Short is where another whole
-    /// file does not fit, until there is room for all of them: what the journal has given back must
-    /// not be reason enough to take it again.
-    pub(crate) fn set_room(&mut self, spare_bytes: u64) {
-        let own: u64 = self.all_files().map(|f| f.prewritten).sum();
-        let file = self.room.file_bytes;
-        let whole = file * (u64::from(self.options.files_max) + 1);
+    /// Sets how much more disk space the journal may allocate, after a check of free space.
+    ///
+    /// Space becomes short when another full file does not fit, and stays short until all files
+    /// fit. Otherwise the space that the journal returns would be enough to make it grow again.
+    pub(crate) fn set_room/*>set_spare_bytes*/(&mut self, spare_bytes: u64) {
+        let allocated_bytes: u64 = self.all_files().map(|f| f.prewritten).sum();
+        let file_bytes = self.room.file_bytes;
+        let full_size_bytes = file_bytes * (u64::from(self.options.files_max) + 1);
         self.room.is_short = if self.room.is_short {
-            spare_bytes.saturating_add(own) < whole
+            spare_bytes.saturating_add(allocated_bytes) < full_size_bytes
         } else {
-            spare_bytes < file
+            spare_bytes < file_bytes
         };
         self.room.spare_bytes = spare_bytes;
         self.room.has_refused = false;
     }
 
-    /// The journal must do with the blocks that it has.
-    pub(crate) fn make_short(&mut self) {
+    /// Restricts the journal to the blocks that it already has.
+    pub(crate) fn make_short/*>mark_short_of_space*/(&mut self) {
         self.room.is_short = true;
     }
 
-    /// The disk has no room: nothing is asked of it until it was looked at.
-    pub(crate) fn refused(&mut self) {
+    /// Stops allocating disk space until the next check of free space.
+    pub(crate) fn refused/*>pause_growth*/(&mut self) {
         self.room.has_refused = true;
     }
 
+    /// Returns the files that are in use, retired or free.
     fn all_files(&self) -> impl Iterator<Item = &JournalFile> {
         self.files.iter().chain(&self.retired).chain(&self.free)
     }
 
+    /// Returns the number of files that are in use, retired or free.
     pub(crate) fn file_count(&self) -> usize {
         self.files.len() + self.retired.len() + self.free.len()
     }
 
+    /// Returns the configured maximum of files, plus those allowed for entries that cannot be
+    /// settled.
     fn files_max(&self) -> u64 {
         u64::from(self.options.files_max) + self.room.held_files
     }
 
-    /// The oldest file, if it is time to release it.
+    /// Returns the last sequence of the oldest file, if that file is due to be released for reuse.
     pub(crate) fn release_due(&self) -> Option<u64> {
-        let is_left = self.rolled() > 0 && self.is_corrupt(self.files.front());
-        if self.rolled() < self.rolled_max() && !is_left {
+        let is_oldest_corrupt = self.rolled() > 0 && self.is_corrupt(self.files.front());
+        if self.rolled() < self.rolled_max() && !is_oldest_corrupt {
             return None;
         }
         self.files.front().map(|f| f.last_sequence)
     }
 
-    /// The oldest file, if its release is due within half a file of further frames.
-    pub(crate) fn release_soon(&self) -> Option<u64> {
+    /// Returns the last sequence of the oldest file, if its release is due within half a file of
+    /// further frames.
+    pub(crate) fn release_soon/*>release_due_soon*/(&self) -> Option<u64> {
         let is_next = self.rolled() > 0 && self.rolled() + 1 == self.rolled_max();
         let is_soon = is_next && self.files.back()?.used >= self.file_bytes() / 2;
         is_soon.then_some(self.files.front()?.last_sequence)
     }
 
-    /// With so many rolled files, the oldest is released.
-    fn rolled_max(&self) -> u64 {
+    /// Returns the number of rolled files at which the oldest one is released.
+    fn rolled_max/*>rolled_files_max*/(&self) -> u64 {
         let kept = if self.room.is_short {
             1
         } else {
+            // The other two are the current file and the next one.
             u64::from(self.options.files_max).saturating_sub(2).max(1)
         };
         kept + self.room.held_files
     }
 
-    /// Files behind which another one is being filled.
-    pub(crate) fn rolled(&self) -> u64 {
+    /// Returns the number of files in use, without the one that is being filled.
+    pub(crate) fn rolled/*>rolled_file_count*/(&self) -> u64 {
         count(self.files.len()).saturating_sub(1)
     }
 
-    /// What to do next about the files.
-    pub(crate) fn grow(&mut self, now: Monotonic) -> Grow {
+    /// Chooses the grower's next step. The previous step must be finished.
+    pub(crate) fn grow/*>next_growth_step*/(&mut self, now: Monotonic) -> Grow {
         self.forget_sizes_if_idle(now);
         self.room.grows = false;
         if let Some(shorten) = self.lend() {
@@ -208,18 +228,18 @@ impl Journal {
         if self.room.has_refused {
             return Grow::Nothing;
         }
-        let next = self.shrink().or_else(|| self.extend());
-        let next = next.or_else(|| self.add());
-        self.room.grows = next.is_some();
-        next.unwrap_or(Grow::Nothing)
+        let step = self.shrink().or_else(|| self.extend());
+        let step = step.or_else(|| self.add());
+        self.room.grows = step.is_some();
+        step.unwrap_or(Grow::Nothing)
     }
 
-    /// Gives back what is more than the journal should have.
-    fn shrink(&mut self) -> Option<Grow> {
+    /// Returns a step that deletes or truncates a file, if the journal is larger than it should be.
+    fn shrink/*>plan_shrink*/(&mut self) -> Option<Grow> {
         let file_bytes = self.file_bytes();
-        let surplus = count(self.file_count()) > self.files_max() || self.room.is_short;
-        // One stays, so that the journal can go on.
-        if surplus && self.free.len() > 1 {
+        let has_surplus = count(self.file_count()) > self.files_max() || self.room.is_short;
+        // Keep one free file, so that the journal can roll.
+        if has_surplus && self.free.len() > 1 {
             let file = self.free.pop()?;
             return Some(Grow::Remove {
                 path: self.path(file.number),
@@ -227,19 +247,19 @@ impl Journal {
         }
         let ahead = self.first_bytes();
         let is_short = self.room.is_short;
-        // A frame that waits may need all that there is.
+        // A blocked frame may need all of the current file.
         let is_blocked = self.is_blocked();
         let current = self.files.back_mut().filter(|_| is_short && !is_blocked);
         let current = current.map(|f| {
-            let keep = (f.used + ahead).next_multiple_of(1 << 20);
-            (keep.max(file_bytes), f)
+            let keep_bytes = (f.used + ahead).next_multiple_of(SHORTEN_UNIT_BYTES);
+            (keep_bytes.max(file_bytes), f)
         });
         let free_bytes = file_bytes.max(self.room.wanted_bytes);
         let free = self.free.iter_mut().map(|f| (free_bytes, f));
         let (to, file) = free
             .chain(current)
-            .find(|(keep, file)| file.prewritten > *keep)?;
-        // Nothing is written there any more until the file is extended again.
+            .find(|(keep_bytes, file)| file.prewritten > *keep_bytes)?;
+        // Lower the length now, so that no frame is placed in the range that is being truncated.
         file.prewritten = to;
         Some(Grow::Shorten {
             file: file.file.clone(),
@@ -247,52 +267,55 @@ impl Journal {
         })
     }
 
-    /// The file that is being filled, and the next one, are prewritten ahead of use. Large frames do without.
-    fn extend(&self) -> Option<Grow> {
-        let wanted = self.room.wanted_bytes;
-        if let Some(free) = self.free.first().filter(|f| f.prewritten < wanted) {
-            return Some(self.extend_to(free, wanted));
+    /// Returns a step that writes zeros ahead of use, to the current file or the next one. Large
+    /// frames do without.
+    fn extend/*>plan_prewrite*/(&self) -> Option<Grow> {
+        let required_bytes = self.room.wanted_bytes;
+        if let Some(free) = self.free.first().filter(|f| f.prewritten < required_bytes) {
+            return Some(self.extend_to(free, required_bytes));
         }
-        let waiting = self.waiting_bytes();
-        if self.extension.is_some() || self.may_extend(waiting) {
+        let blocked_bytes = self.waiting_bytes();
+        if self.extension.is_some() || self.may_extend(blocked_bytes) {
             return None;
         }
         let file_bytes = self.file_bytes();
         let current = self.files.back()?;
         // A frame that is larger than a file has one of its own.
         let end = match current.used {
-            0 => file_bytes.max(waiting),
+            0 => file_bytes.max(blocked_bytes),
             _ => file_bytes,
         };
-        let fits = current.used + waiting <= end;
-        let ahead = current.prewritten.saturating_sub(current.used);
+        let fits = current.used + blocked_bytes <= end;
+        let ahead_bytes = current.prewritten.saturating_sub(current.used);
         // Large frames only need zeros until there is a free file.
         let is_due = if self.sizes.are_large {
-            ahead < EXTEND_BYTES && !self.may_add()
+            ahead_bytes < EXTEND_BYTES && !self.may_add()
         } else {
-            ahead < AHEAD_BYTES
+            ahead_bytes < AHEAD_BYTES
         };
         if fits && current.prewritten < end && (is_due || self.is_blocked()) {
-            // A frame may soon wait for this step, so it is short while little is ahead.
-            let step = ahead.max(waiting).clamp(EXTEND_BYTES_MIN, EXTEND_BYTES);
+            // A frame may soon wait for this step, so keep it short while few zeros are ahead.
+            let step = ahead_bytes.max(blocked_bytes).clamp(EXTEND_BYTES_MIN, EXTEND_BYTES);
             let to = (current.prewritten + step).min(end);
-            if waiting > 0 || self.may_take(to - current.prewritten) {
+            if blocked_bytes > 0 || self.may_take(to - current.prewritten) {
                 return Some(self.extend_to(current, to));
             }
         }
         if self.sizes.are_large {
             return None;
         }
-        // The next file keeps pace with the second half of this one. All of it at once would hold up every flush meanwhile.
-        let due = 2 * current.used.checked_sub(file_bytes / 2)? + self.first_bytes();
+        // Prewrite the next file gradually, while the second half of this one fills. Writing it all
+        // at once would delay every flush meanwhile.
+        let target_bytes = 2 * current.used.checked_sub(file_bytes / 2)? + self.first_bytes();
         let next = self.free.first();
-        let next = next.filter(|f| f.prewritten < due.min(file_bytes))?;
+        let next = next.filter(|f| f.prewritten < target_bytes.min(file_bytes))?;
         let to = (next.prewritten + EXTEND_BYTES).min(file_bytes);
         self.may_take(to - next.prewritten)
             .then(|| self.extend_to(next, to))
     }
 
-    fn extend_to(&self, file: &JournalFile, to: u64) -> Grow {
+    /// Returns the step that extends `file` with zeros to a length of `to` bytes.
+    fn extend_to/*>prewrite_step*/(&self, file: &JournalFile, to: u64) -> Grow {
         Grow::Extend {
             file: file.file.clone(),
             number: file.number,
@@ -301,111 +324,119 @@ impl Journal {
         }
     }
 
-    /// Another file, if there is no free one and one will be needed.
-    fn add(&self) -> Option<Grow> {
-        let adds = self.may_add() || self.free.is_empty() && self.is_stuck();
-        adds.then(|| Grow::Create {
+    /// Returns a step that creates a file, if there is no free one and one will be needed.
+    fn add/*>plan_new_file*/(&self) -> Option<Grow> {
+        let is_needed = self.may_add() || self.free.is_empty() && self.is_stuck();
+        is_needed.then(|| Grow::Create {
             number: self.next_number,
             path: self.path(self.next_number),
         })
     }
 
-    fn may_add(&self) -> bool {
+    /// Returns whether the next file is needed soon, and the limits on files and space allow it.
+    fn may_add/*>is_new_file_due*/(&self) -> bool {
         let current = self.files.back();
-        // Large frames need a free file to get by without zeros. A release brings one soon.
+        // Large frames need a free file to do without zeros. So create it early, unless a release
+        // is about to provide one.
         let is_early = |f: &JournalFile| {
             let lacks_zeros = self.sizes.are_large && f.prewritten < self.file_bytes();
             f.used < self.add_from_bytes() && (!lacks_zeros || self.releases())
         };
         let is_early = !self.is_blocked() && current.is_some_and(is_early);
         let is_early = is_early && !self.is_corrupt(current);
-        let has_place = self.free.is_empty() && count(self.file_count()) < self.files_max();
-        !is_early && has_place && self.may_take(self.first_bytes())
+        let may_have_another = self.free.is_empty() && count(self.file_count()) < self.files_max();
+        !is_early && may_have_another && self.may_take(self.first_bytes())
     }
 
-    /// The next file is created once the current one is this full. New entries need it from five
-    /// eighths on, and its zeros are paced. So it comes earlier if they are a large part of a file.
-    fn add_from_bytes(&self) -> u64 {
+    /// Returns how full the current file is when the next one is created.
+    ///
+    /// New entries need the next file from five eighths on, and its zeros are paced. So it is
+    /// created earlier if the zeros are a large part of a file.
+    fn add_from_bytes/*>new_file_threshold_bytes*/(&self) -> u64 {
         let half = self.file_bytes() / 2;
         half.saturating_sub(self.first_bytes()).max(half / 2)
     }
 
-    pub(super) fn may_take(&self, bytes: u64) -> bool {
+    /// Returns whether the journal may allocate this much more disk space.
+    pub(super) fn may_take/*>may_allocate*/(&self, bytes: u64) -> bool {
         !self.room.is_short && !self.room.has_refused && bytes <= self.room.spare_bytes
     }
 
-    fn releases(&self) -> bool {
+    /// Returns whether a file will become free, because its release is due or awaits a flush.
+    fn releases/*>is_release_pending*/(&self) -> bool {
         self.release_due().is_some() || !self.retired.is_empty()
     }
 
-    /// Nothing but another file lets the journal go on: a frame waits that is built already, as what
-    /// a release carries is, or nothing can be released.
-    fn is_stuck(&self) -> bool {
+    /// Returns whether only a new file can unblock the journal. That is so if nothing can be
+    /// released, or if the blocked frame is already built, as with carried entries.
+    fn is_stuck/*>is_blocked_on_new_file*/(&self) -> bool {
         self.is_blocked() && (self.waiting_bytes() > 0 || !self.releases())
     }
 
-    pub(crate) fn path(&self, number: u32) -> PathBuf {
+    pub(crate) fn path/*>file_path*/(&self, number: u32) -> PathBuf {
         self.dir.join(format!("{number:08}.journal"))
     }
 
-    /// A new file is there. Only now does its number count.
-    pub(crate) fn created(&mut self, file: JournalFile) {
+    /// Adds a new file to the free ones. Its number is used up only now, so a failed creation is
+    /// retried with the same number.
+    pub(crate) fn created/*>add_created_file*/(&mut self, file: JournalFile) {
         self.next_number = self.next_number.max(file.number + 1);
         self.spend(file.prewritten);
         self.free.push(file);
     }
 
-    /// A file was extended, with zeros or by a frame.
-    pub(crate) fn extended(&mut self, number: u32, to: u64) {
-        let all = self.files.iter_mut().chain(&mut self.retired);
-        let file = all.chain(&mut self.free).find(|f| f.number == number);
+    /// Records that a file was extended to `length` bytes, with zeros or by a frame.
+    pub(crate) fn extended/*>record_extension*/(&mut self, number: u32, length: u64) {
+        let files = self.files.iter_mut().chain(&mut self.retired);
+        let file = files.chain(&mut self.free).find(|f| f.number == number);
         if let Some(file) = file {
-            let more = to.saturating_sub(file.prewritten);
-            file.prewritten += more;
-            self.spend(more);
+            let added_bytes = length.saturating_sub(file.prewritten);
+            file.prewritten += added_bytes;
+            self.spend(added_bytes);
         }
     }
 
-    fn spend(&mut self, bytes: u64) {
+    /// Deducts newly allocated bytes from the space that the journal may still allocate.
+    fn spend/*>charge_allowance*/(&mut self, bytes: u64) {
         self.room.spare_bytes = self.room.spare_bytes.saturating_sub(bytes);
     }
 
-    /// Whether the grower should look.
-    pub(crate) fn wants_growth(&self) -> bool {
+    /// Returns whether the grower task is idle and has work, so that it should be woken.
+    pub(crate) fn wants_growth/*>needs_growth*/(&self) -> bool {
         !self.room.grows && (self.may_add() || self.extend().is_some())
     }
 
-    /// Sets the size at which a file is left for the next one.
+    /// Sets the size at which the journal rolls to the next file.
     pub(crate) fn set_file_bytes(&mut self, bytes: u64) {
         self.room.file_bytes = bytes;
     }
 
-    /// Allows so many files beyond the maximum, for entries that no release can move out of the journal.
-    pub(crate) fn set_held_files(&mut self, files: u64) {
+    /// Allows this many files beyond the maximum, for entries that cannot be settled yet.
+    pub(crate) fn set_held_files/*>set_extra_files*/(&mut self, files: u64) {
         self.room.held_files = files;
     }
 
+    /// Returns whether the grower task is creating, resizing or deleting a file.
     pub(crate) fn is_growing(&self) -> bool {
         self.room.grows
     }
 
-    /// The files whose frames count.
+    /// Returns handles to the files that contain live frames.
     pub(crate) fn written_files(&self) -> Vec<File> {
         self.files.iter().map(|f| f.file.clone()).collect()
     }
 
+    /// Returns the number of files that contain live frames, including the current one.
     pub(crate) fn files_in_use(&self) -> usize {
         self.files.len()
     }
 
-    /// The number of the next file that is created.
-    pub(crate) fn next_number(&self) -> u32 {
+    pub(crate) fn next_number/*>next_file_number*/(&self) -> u32 {
         self.next_number
     }
 
-    /// The largest alignment of its files, in bytes.
-    pub(crate) fn alignment(&self) -> Option<u32>
-where {
+    /// Returns the largest alignment of the journal's files in bytes, or None if it has no file.
+    pub(crate) fn alignment(&self) -> Option<u32> {
         self.all_files().map(|f| f.file.alignment()).max()
     }
 }

@@ -1,49 +1,65 @@
-//! The journal's headroom: the end of its last file, which has its blocks already and which new entries leave alone.
+//! The journal's headroom: the allocated end of its last file, which new entries don't use.
 //!
-//! On a disk without a free byte, whatever frees space is written here. Each kind of writer leaves a part for those that
-//! matter more.
+//! On a completely full disk, operations that free space are written here. Each kind of writer
+//! leaves a part for those of higher priority.
 
 use super::growth::Grow;
 use super::state::{Journal, JournalFile};
 
-/// Enough for the maps of a full segment and of its successor.
+/// The most headroom that is returned to the file system for one deletion of segments. It is enough
+/// for the maps of a full segment and of its successor.
 const LOAN_BYTES_MAX: u64 = 1 << 20;
+/// The eighths of the last file that are headroom. They cover the quarter of a file that a release
+/// carries, and the eighth that one frame takes.
+const HEADROOM_EIGHTHS: u64 = 3;
+/// The eighths of the last file that new entries may fill.
+pub(super) const NEW_ENTRY_EIGHTHS: u64 = 8 - HEADROOM_EIGHTHS;
+/// The quarters of a file's initial size that remain after any loan. While space is short, no entry
+/// may be larger.
+pub(super) const USABLE_QUARTERS: u64 = 3;
+const _: () = assert!(2 * USABLE_QUARTERS >= NEW_ENTRY_EIGHTHS);
 
-/// What takes headroom. The number says how many sixteenths of a short journal file it leaves.
+/// A use of the journal's headroom, by descending priority. The value is the number of sixteenths
+/// of a file's initial size that this use must leave free.
 #[derive(Clone, Copy)]
-pub(crate) enum Purpose {
+pub(crate) enum Purpose/*>HeadroomUse*/ {
+    /// Anything of the metadata group.
     Metadata = 0,
     /// Votes, log starts, and other entries without records.
     Control = 1,
-    /// See `settle/trim.rs`.
+    /// Space that is returned to the file system, so that `settle/trim.rs` can delete a newest
+    /// segment.
     Loan = 2,
-    /// Batches, whether new or taken along by a log start or a vote.
+    /// Batches that are new, or that must precede a log start or a vote of their group.
     Records = 3,
 }
 
 impl Journal {
-    /// Whether `data` more bytes have a place in the file that is being filled.
-    pub(crate) fn has_headroom(&self, data: u64, purpose: Purpose) -> bool {
-        let bytes = self.open_bytes_with(data) + self.bytes_left_by(purpose);
+    /// Returns whether `data_bytes` more fit into the current file, without the part reserved for
+    /// uses of higher priority.
+    pub(crate) fn has_headroom(&self, data_bytes: u64, purpose: Purpose) -> bool {
+        let bytes = self.open_bytes_with(data_bytes) + self.bytes_left_by(purpose);
         self.files
             .back()
             .is_some_and(|f| f.used + bytes <= f.prewritten)
     }
 
-    /// Whether the free file has blocks for a large entry, and for the headroom behind it. If not, the grower adds them
-    /// while the entry waits in the backlog, where others can overtake it.
-    pub(super) fn prepare_for(&mut self, data: u64) -> bool {
+    /// Returns whether the free file is long enough for a large entry and the headroom after it.
+    ///
+    /// If not, the grower extends the file. The entry waits in the backlog meanwhile, where others
+    /// can overtake it.
+    pub(super) fn prepare_for/*>prepare_for_large_entry*/(&mut self, data_bytes: u64) -> bool {
         let Some(free) = self.free.first() else {
             return false;
         };
-        let bytes = self.open_bytes_with(data) + self.first_bytes() / 8 * 3;
+        let bytes = self.open_bytes_with(data_bytes) + self.first_bytes() / 8 * HEADROOM_EIGHTHS;
         self.room.wanted_bytes = bytes
             .next_multiple_of(u64::from(free.file.alignment()))
             .min(self.options.file_bytes);
         free.prewritten >= self.room.wanted_bytes
     }
 
-    /// Whether a release can carry so many bytes without a new block.
+    /// Returns whether a release can carry this many bytes forward without allocating disk space.
     pub(crate) fn can_carry(&self, bytes: u64) -> bool {
         self.has_headroom(bytes, Purpose::Control)
             || self
@@ -52,37 +68,43 @@ impl Journal {
                 .is_some_and(|f| self.open_bytes_with(bytes) <= f.prewritten)
     }
 
-    fn bytes_left_by(&self, purpose: Purpose) -> u64 {
+    /// Returns how much headroom this use must leave for those of higher priority.
+    fn bytes_left_by/*>bytes_reserved_from*/(&self, purpose: Purpose) -> u64 {
         self.first_bytes() / 16 * purpose as u64
     }
 
-    /// How much the journal gives back to the file system for one trim. None if it can't spare that.
+    /// Returns how much space the journal can return to the file system for one deletion of
+    /// segments, or None if it has too little.
     pub(crate) fn loan_bytes(&self) -> Option<u64> {
         let lender = self.free.last().or(self.files.back())?;
         let bytes = LOAN_BYTES_MAX
             .min(self.first_bytes() / 4)
             .next_multiple_of(u64::from(lender.file.alignment()));
-        // New entries count on five eighths of each file.
-        let stays_usable = lender.prewritten >= bytes + self.first_bytes() / 4 * 3;
+        // The shortened file must still have the part that new entries may fill.
+        let stays_usable = lender.prewritten >= bytes + self.first_bytes() / 4 * USABLE_QUARTERS;
         let is_unused = !self.free.is_empty() || self.has_headroom(bytes, Purpose::Loan);
         (stays_usable && is_unused && self.extension.is_none()).then_some(bytes)
     }
 
-    /// Only the grower changes the length of a file, so it makes the loan.
-    pub(crate) fn ask_to_lend(&mut self) {
+    /// Requests that some headroom be returned to the file system. The grower does this, because
+    /// only it resizes files.
+    pub(crate) fn ask_to_lend/*>request_loan*/(&mut self) {
         self.room.is_asked_to_lend = true;
     }
 
+    /// Returns whether a requested loan of headroom may still be in progress.
     pub(crate) fn is_lending(&self) -> bool {
         self.room.is_asked_to_lend || self.is_growing()
     }
 
-    pub(super) fn lend(&mut self) -> Option<Grow> {
+    /// Returns the step that truncates a file to free disk space, if a loan was requested and is
+    /// possible.
+    pub(super) fn lend/*>plan_loan*/(&mut self) -> Option<Grow> {
         if !std::mem::take(&mut self.room.is_asked_to_lend) {
             return None;
         }
         let bytes = self.loan_bytes()?;
-        // Or the grower would take the space again.
+        // Otherwise the grower would allocate the space again.
         self.refused();
         let JournalFile {
             file, prewritten, ..

@@ -1,7 +1,7 @@
-//! How entries, group records and barriers get into the next frame.
+//! The queues in which entries, group records and barriers wait for the next frame.
 //!
-//! There are two queues. The *backlog* has what was appended, in its order. *Carried* items go first: a release of an old
-//! file waits for them, and the backlog may in turn wait for that release.
+//! The *backlog* has the appends in their order. The queue of *carried* items goes first, because
+//! the release of an old file waits for them, and the backlog may in turn wait for that release.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,39 +11,46 @@ use corelog_rt::local::Sender;
 
 use super::state::Journal;
 
-/// Something that waits to be put into a frame.
-pub(crate) enum Item {
-    /// Skipped if the entry was cut off meanwhile.
+/// An entry, group record or flush barrier that waits to be added to a frame.
+pub(crate) enum Item/*>JournalItem*/ {
+    /// A Raft entry, whose data stay with its group. It is skipped if it was truncated meanwhile.
     Entry {
         group: Key,
         index: LogIndex,
         term: Term,
     },
-    /// The group's record as it is when it is framed.
-    Record { group: GroupId, answer: bool },
-    /// Answered when everything before is flushed.
+        /// A group record, which is built from the group's state when it is added to the frame.
+        Record/*>GroupRecord*/ {
+            group: GroupId,
+            /// Emit [`crate::Event::HardStatePersisted`] once the frame is flushed.
+            answer/*>reports_hard_state*/: bool,
+        },
+    /// A waiter that is notified when all earlier items are flushed.
     Barrier(Sender<()>),
-    /// Answered when everything of one group before it is flushed.
+    /// A waiter that is notified when all earlier items of one group are flushed.
     GroupBarrier(GroupId, Sender<()>),
 }
 
-/// An item that was taken from one of the two queues.
-pub(crate) struct Waiting {
+/// An item that was taken from one of the journal's two queues, with its origin.
+pub(crate) struct Waiting/*>DequeuedItem*/ {
     pub item: Item,
+    /// The item came from the queue of carried items, and not from the backlog.
     pub is_carried: bool,
 }
 
 impl Journal {
+    /// Queues an item at the end of the backlog.
     pub(crate) fn enqueue(&mut self, item: Item) {
         self.backlog.push_back(item);
     }
 
     /// Queues an item ahead of the backlog.
-    pub(crate) fn carry(&mut self, item: Item) {
+    pub(crate) fn carry/*>enqueue_carried*/(&mut self, item: Item) {
         self.carry.push_back(item);
     }
 
-    /// Takes these entries of a group out of the carried items. The caller carries them again.
+    /// Removes these entries of a group from the queue of carried items. The caller queues them
+    /// again.
     pub(crate) fn withdraw_carried(&mut self, group: GroupId, indexes: Range<LogIndex>) {
         self.carry.retain(|item| match item {
             Item::Entry {
@@ -55,27 +62,31 @@ impl Journal {
         });
     }
 
-    /// The caller enqueues again what has to wait.
+    /// Removes and returns the whole backlog. The caller queues the items that must keep waiting
+    /// again.
     pub(crate) fn take_backlog(&mut self) -> VecDeque<Item> {
         std::mem::take(&mut self.backlog)
     }
 
+    /// Returns whether carried items wait for a frame.
     pub(crate) fn has_carried(&self) -> bool {
         !self.carry.is_empty()
     }
 
-    pub(crate) fn next_waiting(&mut self) -> Option<Waiting> {
+    /// Takes the next item to add to a frame. Carried items come first.
+    pub(crate) fn next_waiting/*>dequeue*/(&mut self) -> Option<Waiting> {
         let is_carried = self.has_carried();
         let item = self.queue(is_carried).pop_front()?;
         Some(Waiting { item, is_carried })
     }
 
-    /// The frame had no room for the item. It keeps its place at the front.
-    pub(crate) fn put_back(&mut self, waiting: Waiting) {
-        self.queue(waiting.is_carried).push_front(waiting.item);
+    /// Returns an item that did not fit into the frame to the front of its queue.
+    pub(crate) fn put_back(&mut self, dequeued: Waiting) {
+        self.queue(dequeued.is_carried).push_front(dequeued.item);
     }
 
-    fn queue(&mut self, is_carried: bool) -> &mut VecDeque<Item> {
+    /// Returns the queue of carried items, or else the backlog.
+    fn queue/*>queue_mut*/(&mut self, is_carried: bool) -> &mut VecDeque<Item> {
         if is_carried {
             &mut self.carry
         } else {
@@ -83,30 +94,32 @@ impl Journal {
         }
     }
 
-    pub(crate) fn retain_waiting(&mut self, stays: impl Fn(&Item) -> bool) {
-        self.backlog.retain(&stays);
-        self.carry.retain(&stays);
+    /// Removes the items for which `keep` returns false from both queues.
+    pub(crate) fn retain_waiting/*>retain_queued*/(&mut self, keep: impl Fn(&Item) -> bool) {
+        self.backlog.retain(&keep);
+        self.carry.retain(&keep);
     }
 
-    /// Nothing is written any more. Callers that wait for a flush learn that it will not come.
-    pub(crate) fn drop_waiting(&mut self) {
+    /// Discards all queued items, because nothing is written any more. Callers that wait for a
+    /// flush see their channel closed.
+    pub(crate) fn drop_waiting/*>discard_queued*/(&mut self) {
         self.carry.clear();
         self.backlog.clear();
         self.attached.barriers.clear();
     }
 
-    /// The frame that is being filled must be flushed, not only written.
+    /// Requires the open frame to be flushed, and not only written.
     pub(crate) fn require_flush(&mut self) {
         self.attached.flush = true;
     }
 
-    /// The sender is answered once the frame that is being filled is flushed.
+    /// Requires a flush of the open frame, and registers `sender` to be notified after it.
     pub(crate) fn attach_barrier(&mut self, sender: Sender<()>) {
         self.require_flush();
         self.attached.barriers.push(sender);
     }
 
-    /// The hard state counts as persisted once the frame that is being filled is flushed.
+    /// Registers a hard state to be reported as persisted once the open frame is flushed.
     pub(crate) fn attach_hard_state(&mut self, group: GroupId, hard_state: HardState) {
         self.attached.records.push((group, hard_state));
     }

@@ -1,50 +1,55 @@
-//! A frame repeats the directory of the one before it.
+//! Repeats each frame's directory in the next frame.
 //!
-//! A disk may lose a whole frame: it acknowledges the write and keeps what was there before. Then the next frame says
-//! what was in it, and nothing else counts as corrupt. The directory stands behind the frame's own one, byte for byte.
-//! It has a sum of its own, and readers that don't know of it take it for padding.
+//! A disk may lose a whole frame: it acknowledges the write, and keeps the old contents. The copy
+//! then shows which entries were lost, so that no others count as corrupt. It follows the next
+//! frame's own directory, byte for byte. It has its own checksum, and older readers treat it as
+//! padding.
 
 use corelog_rt::AlignedBuf;
 
 use super::frame::{FrameHeader, Row, parse_directory, parse_header, seed};
 
-/// The directory of the last frame; empty if this process has written none.
+/// The encoded directory of the last frame. It is empty until this process has written a frame.
 #[derive(Default)]
 pub(crate) struct LastDirectory(Vec<u8>);
 
 impl LastDirectory {
-    /// So many bytes of a frame are for this: all that it has, or none. `frame_bytes` is what the frame takes without
-    /// it and without padding. It mostly fits into the padding, and adds a block or a sixteenth of the frame at most.
-    pub(crate) fn room(&self, frame_bytes: usize, block: u32) -> usize {
-        let block = block as usize;
-        let whole = |bytes: usize| bytes.next_multiple_of(block);
-        let more = whole(frame_bytes + self.0.len()) - whole(frame_bytes);
-        if more <= block.max(frame_bytes / 16) {
+    /// Returns how many bytes the next frame reserves for this directory: its full length, or 0.
+    ///
+    /// `frame_bytes` is the frame's size without the copy and padding. The copy usually fits into
+    /// the padding. It is omitted if it adds more than a block and more than a sixteenth of the
+    /// frame.
+    pub(crate) fn room/*>bytes_to_repeat*/(&self, frame_bytes: usize, block_bytes: u32) -> usize {
+        let block_bytes = block_bytes as usize;
+        let padded = |bytes: usize| bytes.next_multiple_of(block_bytes);
+        let added_bytes = padded(frame_bytes + self.0.len()) - padded(frame_bytes);
+        if added_bytes <= block_bytes.max(frame_bytes / 16) {
             self.0.len()
         } else {
             0
         }
     }
 
-    /// Writes it into the room behind a frame's own directory, which is the last one from now on.
-    pub(crate) fn repeat(&mut self, frame: &mut AlignedBuf, room: usize) {
+    /// Copies the stored directory into the space reserved in `frame`, and then stores that frame's
+    /// directory instead.
+    pub(crate) fn repeat/*>repeat_in*/(&mut self, frame: &mut AlignedBuf, reserved_bytes: usize) {
         let Some(header) = parse_header(frame) else {
             return;
         };
-        let own = header.directory();
-        let own_bytes = frame[own.clone()].to_vec();
-        if room > 0 {
-            frame[own.end..own.end + room].copy_from_slice(&self.0);
+        let directory = header.directory();
+        let directory_copy = frame[directory.clone()].to_vec();
+        if reserved_bytes > 0 {
+            frame[directory.end..directory.end + reserved_bytes].copy_from_slice(&self.0);
         }
-        self.0 = own_bytes;
+        self.0 = directory_copy;
     }
 }
 
-/// What the frame before this one had, if it says so.
-pub(crate) fn rows_before(frame: &[u8], header: &FrameHeader) -> Option<Vec<Row>> {
-    let before = header.sequence.checked_sub(1)?;
-    let behind = frame.get(header.directory().end..)?;
-    parse_directory(behind, seed(header.generation, before), before)
+/// Returns the directory of the previous frame, if this frame has an intact copy.
+pub(crate) fn rows_before/*>previous_frame_rows*/(frame: &[u8], header: &FrameHeader) -> Option<Vec<Row>> {
+    let previous = header.sequence.checked_sub(1)?;
+    let trailer = frame.get(header.directory().end..)?;
+    parse_directory(trailer, seed(header.generation, previous), previous)
 }
 
 #[cfg(test)]
@@ -57,11 +62,11 @@ mod tests {
         Builder, EntryHead, MetadataBefore, Payload, RowHint, Stamp, parse_frame,
     };
 
-    /// A frame with an entry of each of so many groups.
-    fn frame(last: &mut LastDirectory, sequence: u64, groups: u64) -> AlignedBuf {
+    /// Builds a frame with one entry for each of `groups` groups.
+    fn frame/*>build_frame*/(last: &mut LastDirectory, sequence: u64, groups: u64) -> AlignedBuf {
         let mut builder = Builder::new(AlignedBuf::with_capacity(4096), 9, sequence);
         for group in 1..=groups {
-            let head = EntryHead {
+            let header = EntryHead {
                 group: GroupId(group),
                 index: LogIndex(sequence),
                 term: Term(1),
@@ -71,9 +76,9 @@ mod tests {
                 payload: Payload::Entry(EntryKind::Batch),
                 carried: false,
             };
-            builder.put(&head, b"some", &mut RowHint::default());
+            builder.put(&header, b"some", &mut RowHint::default());
         }
-        let room = last.room(builder.bytes_with(0), 4096);
+        let reserved_bytes = last.room(builder.bytes_with(0), 4096);
         let stamp = Stamp {
             flags: 0,
             journal: JournalId(1),
@@ -83,23 +88,23 @@ mod tests {
             continues_after: 0,
             metadata_before: MetadataBefore::NONE,
             block: 4096,
-            room_behind: room,
+            room_behind: reserved_bytes,
         };
         let (mut buf, _) = builder.finish(&stamp);
-        last.repeat(&mut buf, room);
+        last.repeat(&mut buf, reserved_bytes);
         buf
     }
 
-    /// How many groups the second of two frames names of the first; and its length.
-    fn check(groups: (u64, u64), expected: Option<usize>, bytes: usize) {
+        /// Builds two frames, and asserts the second one's length and how many rows it repeats.
+        fn check(first_groups: u64, second_groups: u64, expected: Option<usize>, bytes: usize) {
         let mut last = LastDirectory::default();
-        let first = frame(&mut last, 1, groups.0);
+        let first = frame(&mut last, 1, first_groups);
         let header = parse_header(&first).unwrap();
         assert!(rows_before(&first, &header).is_none(), "nothing is before");
-        let second = frame(&mut last, 2, groups.1);
+        let second = frame(&mut last, 2, second_groups);
         let header = parse_header(&second).unwrap();
         let entries = parse_frame(&second, &header).map(|entries| entries.len() as u64);
-        assert_eq!(entries, Some(groups.1), "it is good");
+        assert_eq!(entries, Some(second_groups), "the frame is valid");
         let rows = rows_before(&second, &header);
         assert!(
             rows.iter()
@@ -114,10 +119,10 @@ mod tests {
 
     #[test]
     fn a_frame_names_what_the_one_before_it_had() {
-        check((1, 1), Some(1), 4096);
-        check((60, 0), Some(60), 4096);
-        // A block more, and no more than that.
-        check((60, 20), Some(60), 8192);
-        check((200, 1), None, 4096);
+                check(1, 1, Some(1), 4096);
+                check(60, 0, Some(60), 4096);
+                // The copy may add one block, but no more.
+                check(60, 20, Some(60), 8192);
+                check(200, 1, None, 4096);
     }
 }

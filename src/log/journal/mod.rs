@@ -1,21 +1,25 @@
 //! A core's journal: the write-ahead log that all of its groups share.
 //!
-//! Owns the format of frames, the journal's files, and the queues that wait for the next frame. It decides where a frame
-//! goes. It never looks into a group: `state` fills the frames, and `write` runs the tasks.
+//! Owns the format of frames, the journal's files, and the queues that wait for the next frame. It
+//! decides where a frame is written. It never accesses a group: `state` fills the frames, and
+//! `write` runs the tasks.
+//!
+//! Files are reused in rotation. The oldest file is *released* once each of its entries is settled
+//! in a segment, or *carried*: written again to a newer file.
 
-pub(crate) mod audit;
-mod entry_sum;
+pub(crate) mod audit/*>scrub*/;
+mod entry_sum/*>entry_checksum*/;
 mod extension;
 pub(crate) mod file_io;
 pub(crate) mod frame;
 pub(crate) mod group_record;
 pub(crate) mod growth;
 pub(crate) mod headroom;
-pub(crate) mod intake;
+pub(crate) mod intake/*>queues*/;
 pub(crate) mod last_directory;
 pub(crate) mod reader;
 pub(crate) mod reference;
-pub(crate) mod remains;
+pub(crate) mod remains/*>fragments*/;
 pub(crate) mod resumption;
 pub(crate) mod state;
 mod unflushed_frames;

@@ -10,26 +10,29 @@ use crate::disk::bad_blocks::read_around;
 use crate::scheduler::{DiskJob, read_for};
 use crate::{Error, JournalId};
 
-/// Frames are looked for at multiples of this, whatever the file's alignment is: it may have been
-/// another one when they were written.
-pub(crate) const STEP_BYTES: u64 = 4096;
+/// The step at which a scan searches for frames. It does not depend on the file's alignment, which
+/// may have changed since they were written.
+pub(crate) const STEP_BYTES/*>SCAN_STEP_BYTES*/: u64 = 4096;
 
-/// A window over a file.
-pub(crate) struct Window {
+/// A buffered reader of one journal file, which keeps a window of the file in memory.
+pub(crate) struct Window/*>JournalFileReader*/ {
     file: File,
     path: PathBuf,
-    bytes: u64,
-    start: u64,
+    /// The length of the file when it was opened.
+    bytes/*>file_bytes*/: u64,
+    /// The file position of the first byte in the buffer.
+    start/*>window_start*/: u64,
     buf: AlignedBuf,
-    /// Read at once.
+    /// The minimum size of a read from disk.
     window_bytes: u64,
-    /// Blocks that the disk has lost; None if the first of them is an error.
-    lost: Option<Vec<u64>>,
-    /// The job whose turns its reads take. None if they are no background work.
+    /// The positions of the unreadable blocks so far. None if an unreadable block is an error.
+    lost/*>bad_blocks*/: Option<Vec<u64>>,
+    /// The background job that paces the reads. None if they are not paced.
     job: Option<DiskJob>,
 }
 
 impl Window {
+    /// Opens a journal file, to be read `window_bytes` at a time.
     pub(crate) async fn open(rt: &Runtime, path: &Path, window_bytes: u64) -> Result<Self, Error> {
         let file = rt
             .open(path, OpenMode::Read)
@@ -51,67 +54,68 @@ impl Window {
         })
     }
 
-    /// Makes its reads part of a job of the scheduler.
+    /// Makes the disk scheduler pace all further reads as part of `job`.
     pub(crate) fn set_job(&mut self, job: DiskJob) {
         self.job = Some(job);
     }
 
-    /// From now on zeros stand for what the disk has lost.
-    pub(crate) fn around(self) -> Self {
+    /// Makes the reader return zeros for unreadable blocks, and record their positions.
+    pub(crate) fn around/*>tolerate_bad_blocks*/(self) -> Self {
         Self {
             lost: Some(Vec::new()),
             ..self
         }
     }
 
-    /// The good frame of a journal that begins at a position, if one does.
-    pub(crate) async fn frame(
+    /// Returns the frame at `position`, if an intact frame of the journal `id` begins there.
+    pub(crate) async fn frame/*>read_frame*/(
         &mut self,
-        at: u64,
+        position: u64,
         id: JournalId,
     ) -> Result<Option<(FrameHeader, Vec<Parsed<'_>>)>, Error> {
         let end = round_down(self.bytes, STEP_BYTES);
-        // Whoever asks may know the file as longer than it is now.
-        if at + STEP_BYTES > end {
+        // The file may have been truncated since the caller learned its length.
+        if position + STEP_BYTES > end {
             return Ok(None);
         }
-        let header = parse_header(self.get(at, STEP_BYTES).await?).filter(|h| {
+        let header = parse_header(self.get(position, STEP_BYTES).await?).filter(|h| {
             let length = u64::from(h.bytes);
-            h.journal == id && length.is_multiple_of(STEP_BYTES) && at + length <= end
+            h.journal == id && length.is_multiple_of(STEP_BYTES) && position + length <= end
         });
         let Some(header) = header else {
             return Ok(None);
         };
         let length = u64::from(header.bytes);
-        let frame = self.get(at, length).await?;
-        let is_whole = count(frame.len()) == length;
-        let entries = is_whole.then(|| parse_frame(frame, &header)).flatten();
+        let frame = self.get(position, length).await?;
+        let is_complete = count(frame.len()) == length;
+        let entries = is_complete.then(|| parse_frame(frame, &header)).flatten();
         Ok(entries.map(|entries| (header, entries)))
     }
 
-    /// The bytes `from..from + length`, which lie in the file.
-    pub(crate) async fn get(&mut self, from: u64, length: u64) -> Result<&[u8], Error> {
+    /// Returns the bytes `from..from + length`, and moves the window if needed. The range must lie
+    /// in the file.
+    pub(crate) async fn get/*>read_range*/(&mut self, from: u64, length: u64) -> Result<&[u8], Error> {
         let end = self.start + count(self.buf.len());
         if from < self.start || from + length > end {
             let block = u64::from(self.file.alignment());
             let start = round_down(from, block);
-            let want = round_up(length + (from - start), block).max(self.window_bytes);
-            let room = index(want.min(round_up(self.bytes - start, block)));
+            let read_bytes = round_up(length + (from - start), block).max(self.window_bytes);
+            let capacity = index(read_bytes.min(round_up(self.bytes - start, block)));
             let mut buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
-            if buf.capacity() != room {
-                buf = AlignedBuf::with_capacity(room);
+            if buf.capacity() != capacity {
+                buf = AlignedBuf::with_capacity(capacity);
             }
             let (result, buf) = match &mut self.lost {
-                Some(lost) => read_around(&self.file, buf, start, lost).await,
+                Some(bad_blocks) => read_around(&self.file, buf, start, bad_blocks).await,
                 None => read_for(self.job.as_ref(), &self.file, buf, start).await,
             };
             self.buf = buf;
             self.start = start;
             result.map_err(|e| Error::io("read journal file", &self.path, e))?;
         }
-        let at = index(from - self.start);
-        let have = self.buf.get(at..).unwrap_or_default();
-        Ok(have.get(..index(length)).unwrap_or(have))
+        let buf_position = index(from - self.start);
+        let available = self.buf.get(buf_position..).unwrap_or_default();
+        Ok(available.get(..index(length)).unwrap_or(available))
     }
 
     pub(crate) fn file_bytes(&self) -> u64 {
@@ -122,8 +126,8 @@ impl Window {
         self.file.alignment()
     }
 
-    /// The positions of the blocks that the disk has lost.
-    pub(crate) fn into_lost(self) -> Vec<u64> {
+    /// Returns the positions of the blocks that could not be read.
+    pub(crate) fn into_lost/*>into_bad_blocks*/(self) -> Vec<u64> {
         self.lost.unwrap_or_default()
     }
 }

@@ -1,49 +1,54 @@
-//! A journal entry that says where its data lie in a segment. See *Reference* in the formats.
+//! The journal entry that refers to a batch's data in a segment. See *Reference* in
+//! `docs/internals/formats.md`.
 
 use bytes::Bytes;
 use corelog_base::{Offset, PartitionIndex, TopicId};
 
 use crate::codec::{count, count_u32, get, get_i32, get_i64, get_u32, get_u64, index, put};
 
-/// Before the bytes that are not in the segment's whole blocks.
+/// The size of an encoded reference without its inline data.
 const FIXED_BYTES: usize = 48;
 
-/// Where an entry's data lie in its group's newest segment.
+/// The location of an unsettled batch that was written directly to its group's newest segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Place/*>PlacedLocation*/ {
+    /// The base offset of the segment.
     pub base_offset: Offset,
+    /// The byte position of the batch in the segment.
     pub position: u64,
-    /// Whole blocks were written up to here; what lies behind is in the reference.
-    pub written: u64,
+    /// The position at which the written blocks end. Any data past it are inline in the reference.
+    pub written/*>written_end*/: u64,
     /// CRC32C of the data.
     pub crc: u32,
-    pub stored: Stored,
+    pub stored/*>condition*/: Stored,
 }
 
-/// What the segment's file has at a place. Only memory knows this.
+/// The condition of a placed batch in its segment file. It is tracked only in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stored {
-    Sound,
-    /// It is corrupt, and memory has the data.
+pub(crate) enum Stored/*>PlacedCondition*/ {
+    /// The file has the correct data.
+    Sound/*>Intact*/,
+    /// The file's data are corrupt, and can be rewritten from memory.
     Stale,
-    /// It is corrupt, and memory has only what the reference holds of the data.
+    /// The file's data are corrupt, and memory has only the inline part of the reference.
     Lost,
 }
 
 impl Place {
-    /// How much of the data's end is in no whole block.
-    fn inline_bytes(&self, data: u64) -> u64 {
-        (self.position + data)
+    /// Returns how many bytes at the end of the batch lie past the written blocks.
+    fn inline_bytes(&self, data_bytes: u64) -> u64 {
+        (self.position + data_bytes)
             .saturating_sub(self.written)
-            .min(data)
+            .min(data_bytes)
     }
 
-    /// How long the reference is.
-    pub(crate) fn bytes(&self, data: &[u8]) -> usize {
+    /// Returns the size of the encoded reference to `data`.
+    pub(crate) fn bytes/*>reference_bytes*/(&self, data: &[u8]) -> usize {
         FIXED_BYTES + index(self.inline_bytes(count(data.len())))
     }
 
-    pub(crate) fn encode(&self, topic: TopicId, partition: PartitionIndex, data: &[u8]) -> Vec<u8> {
+    /// Encodes the journal's reference to `data`, including the bytes that are not in the segment.
+    pub(crate) fn encode/*>encode_reference*/(&self, topic: TopicId, partition: PartitionIndex, data: &[u8]) -> Vec<u8> {
         let inline = index(self.inline_bytes(count(data.len())));
         let mut bytes = vec![0u8; FIXED_BYTES];
         put(&mut bytes, 0, count_u32(data.len()).to_le_bytes());
@@ -58,18 +63,24 @@ impl Place {
     }
 }
 
-/// A reference as it was journaled.
-pub(crate) struct Reference {
+/// A decoded journal entry that refers to a batch in a segment.
+pub(crate) struct Reference/*>SegmentReference*/ {
     pub topic: TopicId,
     pub partition: PartitionIndex,
+    /// The base offset of the segment.
     pub base_offset: Offset,
+    /// The byte position of the batch in the segment.
     pub position: u64,
+    /// The size of the batch, including the inline part.
     pub data_bytes: u64,
+    /// CRC32C of the whole batch.
     pub crc: u32,
+    /// The end of the batch, which did not fill a block and is stored in the journal instead.
     pub inline: Bytes,
 }
 
 impl Reference {
+    /// Decodes a reference. Returns None if it is truncated or its lengths are inconsistent.
     pub(crate) fn decode(bytes: &Bytes) -> Option<Self> {
         let reference = Self {
             data_bytes: u64::from(get_u32(bytes, 0)?),
@@ -81,21 +92,22 @@ impl Reference {
             inline: bytes.slice(FIXED_BYTES..),
         };
         let inline = count(reference.inline.len());
-        let is_whole = u64::from(get_u32(bytes, 28)?) == inline
+        let is_consistent = u64::from(get_u32(bytes, 28)?) == inline
             && inline <= reference.data_bytes
             && reference
                 .position
                 .checked_add(reference.data_bytes)
                 .is_some();
-        is_whole.then_some(reference)
+        is_consistent.then_some(reference)
     }
 
-    /// The end of what is in the segment.
+    /// Returns the position at which the batch's bytes in the segment file end.
     pub(crate) fn file_end(&self) -> u64 {
         self.position + self.data_bytes - count(self.inline.len())
     }
 
-    pub(crate) fn place(&self) -> Place {
+    /// Returns the location of the batch, assuming that it is intact.
+    pub(crate) fn place/*>location*/(&self) -> Place {
         Place {
             base_offset: self.base_offset,
             position: self.position,
@@ -112,22 +124,24 @@ mod tests {
 
     use super::*;
 
+    /// Asserts that a reference to 10 bytes round-trips with `inline` of them inline, and is
+    /// rejected if truncated.
     fn check(position: u64, written: u64, inline: usize) {
         let data = Bytes::from_static(b"0123456789");
-        let place = Place {
+        let location = Place {
             base_offset: Offset(7),
             position,
             written,
             crc: crc32c(&data),
             stored: Stored::Sound,
         };
-        let bytes = Bytes::from(place.encode(TopicId([3; 16]), PartitionIndex(5), &data));
-        assert_eq!(bytes.len(), place.bytes(&data));
-        let read = Reference::decode(&bytes).unwrap();
-        assert_eq!(read.inline, data.slice(10 - inline..));
-        assert_eq!(read.file_end(), position + 10 - inline as u64);
+        let bytes = Bytes::from(location.encode(TopicId([3; 16]), PartitionIndex(5), &data));
+        assert_eq!(bytes.len(), location.bytes(&data));
+        let decoded = Reference::decode(&bytes).unwrap();
+        assert_eq!(decoded.inline, data.slice(10 - inline..));
+        assert_eq!(decoded.file_end(), position + 10 - inline as u64);
         assert_eq!(
-            (read.topic, read.partition),
+            (decoded.topic, decoded.partition),
             (TopicId([3; 16]), PartitionIndex(5))
         );
         for cut in 0..bytes.len() {

@@ -1,49 +1,50 @@
-//! What is left of a corrupt frame.
+//! Finds the intact fragments of a corrupt frame.
 
 use super::frame::{
     ALIGN, FrameHeader, Parsed, Row, parse_directory, parse_entry, parse_header, seed,
 };
 use crate::codec::count;
 
-/// What can still be read of a frame that is not good.
+/// The parts of a corrupt frame that still pass their checksums.
 #[derive(Default, Debug)]
-pub(crate) struct Remains<'a> {
+pub(crate) struct Remains/*>FrameFragments*/<'a> {
     pub header: Option<FrameHeader>,
+    /// The frame's directory, if it is intact.
     pub rows: Option<Vec<Row>>,
     pub entries: Vec<Parsed<'a>>,
 }
 
-/// Looks for the parts of frame `sequence` anywhere in `bytes`, which begin at a block. The
-/// seeds make a false find as likely as a CRC collision.
-pub(crate) fn find_remains<'a>(
+/// Searches `bytes`, which begin at a block boundary, for intact parts of the frame `sequence`. The
+/// checksum seed makes a false match as unlikely as a CRC collision.
+pub(crate) fn find_remains/*>find_fragments*/<'a>(
     bytes: &'a [u8],
     generation: u64,
     sequence: u64,
-    block: usize,
+    block_bytes: usize,
 ) -> Remains<'a> {
     let seed = seed(generation, sequence);
-    let mut remains = Remains::default();
-    let mut at = 0;
-    while at < bytes.len() {
-        let here = &bytes[at..];
-        if at.is_multiple_of(block)
-            && let Some(header) = parse_header(here)
+    let mut fragments = Remains::default();
+    let mut position = 0;
+    while position < bytes.len() {
+        let rest = &bytes[position..];
+        if position.is_multiple_of(block_bytes)
+            && let Some(header) = parse_header(rest)
             && header.sequence == sequence
             && header.generation == generation
         {
-            remains.header = Some(header);
+            fragments.header = Some(header);
         }
-        if let Some(entry) = parse_entry(here, seed, sequence) {
-            at += entry.stride;
-            remains.entries.push(entry);
+        if let Some(entry) = parse_entry(rest, seed, sequence) {
+            position += entry.stride;
+            fragments.entries.push(entry);
             continue;
         }
-        if let Some(rows) = parse_directory(here, seed, sequence) {
-            remains.rows = Some(rows);
+        if let Some(rows) = parse_directory(rest, seed, sequence) {
+            fragments.rows = Some(rows);
         }
-        at += ALIGN;
+        position += ALIGN;
     }
-    remains
+    fragments
 }
 
 impl Remains<'_> {
@@ -51,13 +52,13 @@ impl Remains<'_> {
         self.header.is_none() && self.rows.is_none() && self.entries.is_empty()
     }
 
-    /// Whether nothing but the frame's own dress is lost.
-    pub(crate) fn is_complete(&self) -> bool {
-        let found = count(self.entries.len());
-        let by_rows = self
+    /// Returns whether the header or the directory confirms that all entries were found.
+    pub(crate) fn is_complete/*>has_all_entries*/(&self) -> bool {
+        let entry_count = count(self.entries.len());
+        let matches_directory = self
             .rows
             .as_ref()
-            .is_some_and(|rows| rows.iter().map(|r| u64::from(r.entries)).sum::<u64>() == found);
-        by_rows || self.header.is_some_and(|h| u64::from(h.entries) == found)
+            .is_some_and(|rows| rows.iter().map(|row| u64::from(row.entries)).sum::<u64>() == entry_count);
+        matches_directory || self.header.is_some_and(|header| u64::from(header.entries) == entry_count)
     }
 }

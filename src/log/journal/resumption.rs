@@ -1,36 +1,40 @@
-//! How a journal continues after a start, from what the scan has found of it.
+//! Resumes a journal after a restart, from the results of the recovery scan.
 
 use super::frame::MetadataBefore;
 use super::state::{Journal, JournalFile};
 
-/// The sequences that a scan has found.
+/// The range of frame sequences that the recovery scan has found.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sequences {
-    /// The lowest one that is still needed.
+pub(crate) struct Sequences/*>ScannedSequences*/ {
+    /// The lowest sequence that is still needed.
     pub live_from: u64,
-    /// The last one that counts.
-    pub last: u64,
-    /// The highest one on disk. It is above `last` if a torn tail was dropped.
+    /// The last sequence that recovery keeps.
+    pub last/*>last_kept*/: u64,
+    /// The highest sequence on disk. It is above the last kept one if a torn tail was dropped.
     pub highest: u64,
 }
 
 impl Journal {
-    pub(crate) fn resume(&mut self, found: Sequences) {
-        self.next_sequence = found.highest + 1;
+    /// Begins a new generation, whose sequences follow all those on disk.
+    pub(crate) fn resume(&mut self, scanned: Sequences) {
+        self.next_sequence = scanned.highest + 1;
         self.generation_first = self.next_sequence;
-        self.continues_after = found.last;
-        // The last frame may hold metadata: its header does not say.
-        self.metadata_before = MetadataBefore::at(found.last);
-        self.flushed_through = found.last;
-        self.live_from = found.live_from;
+        self.continues_after = scanned.last;
+        // Assume that the last frame contains metadata, since its header describes only earlier
+        // frames.
+        self.metadata_before = MetadataBefore::at(scanned.last);
+        self.flushed_through = scanned.last;
+        self.live_from = scanned.live_from;
     }
 
-    /// All files are gone. File 0 would be that of a new journal, which has promised nothing.
-    pub(crate) fn note_files_lost(&mut self) {
+    /// Records that all files were lost, by skipping file number 0. A file 0 would look like a new
+    /// journal that never acknowledged anything.
+    pub(crate) fn note_files_lost/*>mark_files_lost*/(&mut self) {
         self.next_number = 1;
     }
 
-    /// Takes over the files that were found, oldest first. Frames up to `corrupt_through` may be unreadable.
+    /// Adopts the files that the scan has found, oldest first. Frames through the sequence
+    /// `corrupt_through` may be unreadable.
     pub(crate) fn adopt_files(&mut self, files: Vec<JournalFile>, corrupt_through: u64) {
         self.corrupt_through = corrupt_through;
         for file in files {

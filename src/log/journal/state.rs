@@ -1,8 +1,10 @@
-//! The journal's state: its files, the frame that is being filled, what waits for it.
+//! The journal's state: its files, the *open* frame that is being filled, and the queues for that
+//! frame.
 //!
-//! Owned by the core's state; the tasks in `write` do its I/O. How many files
-//! there are is decided in `growth.rs`.
-//! The ladder of sequences: `next_sequence` > written >= flushed_through >= live_from - 1.
+//! The core's state owns it, and the tasks in `write` do its I/O. `growth.rs` decides how many
+//! files there are.
+//!
+//! Sequences always satisfy `next_sequence` > written >= `flushed_through` >= `live_from` - 1.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -15,130 +17,159 @@ use corelog_rt::{AlignedBuf, File};
 use super::extension::{Extension, FrameSizes};
 use super::frame::{Builder, FLAG_CLOSING, FLAG_SEAL, MetadataBefore, Row, Stamp};
 use super::growth::Allowance;
-use super::headroom::Purpose;
+use super::headroom::{NEW_ENTRY_EIGHTHS, Purpose};
 use super::intake::Item;
 use super::last_directory::LastDirectory;
 use super::unflushed_frames::Unflushed;
 use crate::codec::{count, index};
 use crate::{JournalId, JournalOptions};
 
-/// Frames are not filled beyond this; one entry may be larger.
+/// The size limit of a frame. A frame with a single entry may exceed it.
 const FRAME_BYTES_MAX: u64 = 4 << 20;
-/// Header, directory and padding of a frame with one entry, rounded up generously.
-const SLACK_BYTES: u64 = 8 << 10;
-/// A fresh frame buffer; grows when needed.
-const BUFFER_BYTES: usize = 256 << 10;
-/// What any frame but that of one large entry needs, with its directory. Larger ones are not kept.
-const SPARE_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX as usize;
+/// A generous estimate of the header, directory and padding of a frame with one entry.
+const SLACK_BYTES/*>FRAME_OVERHEAD_BYTES*/: u64 = 8 << 10;
+/// The capacity of a new frame buffer, which grows when needed.
+const BUFFER_BYTES/*>INITIAL_BUFFER_BYTES*/: usize = 256 << 10;
+/// The largest frame buffer that is kept for reuse. It fits any frame with its directory, except
+/// that of one oversized entry.
+const SPARE_BYTES_MAX/*>SPARE_BUFFER_BYTES_MAX*/: usize = 2 * FRAME_BYTES_MAX as usize;
+/// The number of buffers kept for reuse: one for the open frame, and one for the frame in flight.
+const SPARE_BUFFERS_MAX: usize = 2;
 
-/// A write that takes longer is no slow one: the disk hangs.
-pub(crate) const HANGS_AFTER: Duration = Duration::from_secs(1);
+/// The duration of a write after which the disk counts as hung, and not merely slow.
+pub(crate) const HANGS_AFTER/*>WRITE_HANGS_AFTER*/: Duration = Duration::from_secs(1);
 
-/// A disk that nobody has written to for so long is asked whether it still takes something.
-const ASKED_EVERY: Duration = Duration::from_secs(5);
+/// The idle time after which an empty frame tests whether the disk still accepts writes.
+const ASKED_EVERY/*>IDLE_PROBE_INTERVAL*/: Duration = Duration::from_secs(5);
 
+/// An open file of the journal, with how much of it is allocated and used.
 pub(crate) struct JournalFile {
+    /// The number in the file's name.
     pub number: u32,
     pub file: File,
-    /// The file has its blocks up to here: zeros, or frames.
-    pub prewritten: u64,
-    /// Where the next frame goes.
-    pub used: u64,
-    /// Of the frames in it; 0 if none.
+    /// The length of the file that is allocated, and filled with zeros or frames.
+    pub prewritten/*>prewritten_bytes*/: u64,
+    /// The position at which the next frame is written.
+    pub used/*>used_bytes*/: u64,
+    /// The sequence of the file's first frame, or 0 if it has none.
     pub first_sequence: u64,
+    /// The sequence of the file's last frame, or 0 if it has none.
     pub last_sequence: u64,
 }
 
-/// What belongs to the frame that is being filled, beside its bytes.
+/// A frame's need for a flush, and the notifications that are due after it.
 #[derive(Default)]
-pub(crate) struct Attached {
-    pub flush: bool,
-    pub records: Vec<(GroupId, HardState)>,
+pub(crate) struct Attached/*>FrameAttachments*/ {
+    /// The frame must be flushed, and not only written.
+    pub flush/*>needs_flush*/: bool,
+    /// The hard states to report as persisted after the flush.
+    pub records/*>hard_states*/: Vec<(GroupId, HardState)>,
+    /// The waiters to notify after the flush.
     pub barriers: Vec<Sender<()>>,
 }
 
-/// A frame on its way to the disk.
-pub(crate) struct Frame {
+/// A finished frame, with the file and position to write it to.
+pub(crate) struct Frame/*>FrameWrite*/ {
     pub file: File,
-    /// Some until it is written.
+    /// The frame's bytes, until the writer takes them.
     pub buf: Option<AlignedBuf>,
     pub position: u64,
     pub sequence: u64,
+    /// The lowest sequence that is still needed, as stated in the frame's header.
     pub live_from: u64,
     pub rows: Vec<Row>,
-    pub attached: Attached,
-    /// Of its file.
-    pub number: u32,
-    /// Some if frames before it were written and not flushed, which are flushed with it: the files of
-    /// those that are in other ones.
-    pub unflushed: Option<Vec<File>>,
+    pub attached/*>attachments*/: Attached,
+    pub number/*>file_number*/: u32,
+    /// The other files to flush with this frame. It is Some, though perhaps empty, if this flush
+    /// must cover earlier frames.
+    pub unflushed/*>other_unflushed_files*/: Option<Vec<File>>,
 }
 
-/// So many frames are written without a flush, under load as well.
-const UNFLUSHED_MAX: u32 = 64;
+/// The number of unflushed frames above which a seal is requested, even under load.
+const UNFLUSHED_MAX/*>UNFLUSHED_FRAMES_MAX*/: u32 = 64;
 
-/// What the writer does next.
-pub(crate) enum Next {
-    Frame(Frame),
-    /// Nothing waits; if true, a seal is due when that lasts.
+/// The next action of the task that writes the journal.
+pub(crate) enum Next/*>WriterStep*/ {
+    /// Write this frame.
+    Frame/*>Write*/(Frame),
+    /// Nothing waits to be written.
     Idle {
-        seal: bool,
+        /// A seal is due if the journal stays idle.
+        seal/*>needs_seal*/: bool,
     },
-    /// Something waits, and there is no room for it.
+    /// Items wait to be written, but no file has space for them.
     Blocked,
 }
 
+/// The in-memory state of a core's write-ahead log. It assigns frames to files, and does no I/O.
 pub(crate) struct Journal {
     pub(super) id: JournalId,
     pub(super) dir: PathBuf,
     pub(super) options: JournalOptions,
+    /// The random number that identifies this opening of the journal.
     pub(super) generation: u64,
+    /// The first sequence of this generation.
     pub(super) generation_first: u64,
+    /// The last sequence that recovery kept when this generation began.
     pub(super) continues_after: u64,
-    pub(super) metadata_before: MetadataBefore,
+    pub(super) metadata_before/*>last_metadata_frame*/: MetadataBefore,
     last_directory: LastDirectory,
+    /// The sequence of the next frame to be opened.
     pub(super) next_sequence: u64,
+    /// The sequence through which all frames are durable.
     pub(super) flushed_through: u64,
     /// The lowest sequence that is still needed.
     pub(super) live_from: u64,
-    /// Flushed before the last search for corruption began.
-    pub(super) old_through: u64,
-    /// Frames up to here may be corrupt on disk: their files are left, and released.
+    /// The last sequence that was flushed when the latest scrub pass began. The next pass checks
+    /// through it.
+    pub(super) old_through/*>scrub_through*/: u64,
+    /// The sequence through which frames may be corrupt on disk. Their files are rolled and
+    /// released early.
     pub(super) corrupt_through: u64,
-    open: Option<Builder>,
-    pub(super) attached: Attached,
+    /// The frame that is being filled.
+    open/*>open_frame*/: Option<Builder>,
+    /// The attachments of the open frame.
+    pub(super) attached/*>attachments*/: Attached,
+    /// The appended items that wait for a frame, in order.
     pub(super) backlog: VecDeque<Item>,
-    pub(super) carry: VecDeque<Item>,
-    /// In use, oldest first; the last one is being filled.
+    /// The items that go ahead of the backlog, such as entries from a file that is being released.
+    pub(super) carry/*>carried*/: VecDeque<Item>,
+    /// The files in use, oldest first. The last one is being filled.
     pub(super) files: VecDeque<JournalFile>,
-    /// Released, but no flushed frame says so yet.
+    /// The released files that may not be overwritten until a flushed frame records their release.
     pub(super) retired: VecDeque<JournalFile>,
+    /// The files that are ready to be overwritten.
     pub(super) free: Vec<JournalFile>,
     unflushed: Unflushed<File>,
-    spare: Vec<AlignedBuf>,
+    spare/*>spare_buffers*/: Vec<AlignedBuf>,
+    /// A frame is being written.
     pub(super) in_flight: bool,
-    /// Of the frame that is in flight.
-    flight_bytes: u64,
-    /// When the last frame was given out.
-    pub(super) busy_at: Monotonic,
+    /// The size of the frame that is being written, or 0.
+    flight_bytes/*>in_flight_bytes*/: u64,
+    /// The time at which the last frame was handed to the writer.
+    pub(super) busy_at/*>last_write_started*/: Monotonic,
+    /// No frame was written since the last seal.
     pub(super) sealed: bool,
+    /// A seal is to be written next, unless a frame is open.
     pub(super) seal_now: bool,
+    /// The closing seal is to be written once the queues are empty.
     pub(super) closing: bool,
     /// The closing seal was written.
     pub(super) closed: bool,
-    pub(super) next_number: u32,
-    pub(super) room: Allowance,
-    pub(super) sizes: FrameSizes,
-    /// Some while the frame in flight makes its file longer.
+    pub(super) next_number/*>next_file_number*/: u32,
+    pub(super) room/*>allowance*/: Allowance,
+    pub(super) sizes/*>frame_sizes*/: FrameSizes,
+    /// The earlier state of the current file, while the frame in flight extends it.
     pub(super) extension: Option<Extension>,
 
-    /// Something waits for room, as far as the writer has seen.
+    /// The writer's last step found no space for the items that wait.
     blocked: bool,
-    /// The frame that waits for room, in bytes; 0 if none does.
-    waiting_bytes: u64,
+    /// The size of the frame that waits for space, or 0 if none does.
+    waiting_bytes/*>blocked_frame_bytes*/: u64,
 }
 
 impl Journal {
+    /// Creates the state of an empty journal, without files.
     pub(crate) fn new(
         id: JournalId,
         dir: PathBuf,
@@ -184,47 +215,51 @@ impl Journal {
         }
     }
 
+    /// Returns the size limit of a frame with several entries. It is at most an eighth of a file.
     pub(crate) fn frame_bytes_max(&self) -> u64 {
         FRAME_BYTES_MAX.min(self.file_bytes() / 8)
     }
 
-    /// Whether a new entry of `data` bytes may go into the frame that is being filled; what is
-    /// carried always may. New entries do not fill the last file: the rest of it is for what is
-    /// carried, so that a file can always be released.
-    pub(crate) fn has_room(&mut self, data: u64) -> bool {
+    /// Returns whether the files have space for a new entry in the open frame.
+    ///
+    /// New entries do not fill the last file. Its rest is reserved for carried entries, which skip
+    /// this check, so that a file can always be released.
+    pub(crate) fn has_room/*>has_space_for_new_entry*/(&mut self, data_bytes: u64) -> bool {
         if !self.free.is_empty() {
-            // The frame may have to do with the start of the free file.
-            return self.open_bytes_with(data) <= self.first_bytes() / 8 * 5
-                || self.open.is_none() && self.prepare_for(data);
+            // The frame may roll to the free file, of which only the initial part may be allocated.
+            return self.open_bytes_with(data_bytes) <= self.first_bytes() / 8 * NEW_ENTRY_EIGHTHS
+                || self.open.is_none() && self.prepare_for(data_bytes);
         }
-        let bytes = self.frame_bytes_max().max(data + SLACK_BYTES);
+        let bytes = self.frame_bytes_max().max(data_bytes + SLACK_BYTES);
         self.files
             .back()
             .is_some_and(|f| f.used + bytes <= self.end_of_new_entries(f))
-            && self.has_headroom(data, Purpose::Records)
+            && self.has_headroom(data_bytes, Purpose::Records)
     }
 
-    /// The frame that is being filled, if `data` more bytes fit into it.
-    pub(crate) fn frame_for(&mut self, data: usize) -> Option<&mut Builder> {
+    /// Returns the open frame if an entry of `data_bytes` fits into it. Opens a frame if there is
+    /// none.
+    pub(crate) fn frame_for/*>frame_with_space_for*/(&mut self, data_bytes: usize) -> Option<&mut Builder> {
         let bytes_max = index(self.frame_bytes_max());
         if self.open.is_none() {
             self.open_frame();
         }
         self.open
             .as_mut()
-            .filter(|b| b.is_empty() || b.bytes_with(data) <= bytes_max)
+            .filter(|builder| builder.is_empty() || builder.bytes_with(data_bytes) <= bytes_max)
     }
 
-    /// What the frame that is being filled takes of a file, with `data` more bytes.
-    pub(super) fn open_bytes_with(&self, data: u64) -> u64 {
+    /// Estimates the file space that the open frame needs with `data_bytes` more.
+    pub(super) fn open_bytes_with/*>open_frame_bytes_with*/(&self, data_bytes: u64) -> u64 {
         self.open
             .as_ref()
             .map_or(0, |open| count(open.bytes_with(0)))
-            + data
+            + data_bytes
             + SLACK_BYTES
     }
 
-    fn open_frame(&mut self) {
+    /// Opens an empty frame with the next sequence, in a spare buffer if there is one.
+    fn open_frame/*>begin_frame*/(&mut self) {
         let buf = self
             .spare
             .pop()
@@ -233,8 +268,9 @@ impl Journal {
         self.next_sequence += 1;
     }
 
-    /// The first frame that is not written yet, and the bytes of all such frames.
-    pub(crate) fn unwritten(&self) -> (u64, u64) {
+    /// Returns the sequence of the first frame that is not written yet, and the estimated size of
+    /// all such frames.
+    pub(crate) fn unwritten/*>unwritten_frames*/(&self) -> (u64, u64) {
         let frames = u64::from(self.in_flight) + u64::from(self.open.is_some());
         (
             self.next_sequence - frames,
@@ -242,31 +278,35 @@ impl Journal {
         )
     }
 
-    /// Something waits for room, as far as the writer has seen.
+    /// Returns whether the writer's last step found no space for the items that wait.
     pub(crate) fn is_blocked(&self) -> bool {
         self.blocked
     }
 
-    /// How many items wait behind a frame that is full.
-    pub(crate) fn backlog_items(&self) -> usize {
+    /// Returns the number of appended items that wait for a frame.
+    pub(crate) fn backlog_items/*>backlog_len*/(&self) -> usize {
         self.backlog.len()
     }
 
-    /// The frame that waits for room, in bytes; 0 if none does.
-    pub(crate) fn waiting_bytes(&self) -> u64 {
+    /// Returns the size of the frame that waits for space, or 0 if none does.
+    pub(crate) fn waiting_bytes/*>blocked_frame_bytes*/(&self) -> u64 {
         self.waiting_bytes
     }
 
+    /// Returns whether a frame is open, or items wait for one.
     pub(crate) fn has_work(&self) -> bool {
         self.open.is_some() || !self.backlog.is_empty() || !self.carry.is_empty()
     }
 
-    /// The next frame, placed in a file. `block` is the files' alignment.
-    pub(crate) fn next(&mut self, block: u32, now: Monotonic) -> Next {
-        assert!(!self.in_flight, "one flush cycle in flight");
+    /// Returns the writer's next step. If the open frame fits into a file, it is finished and
+    /// counts as in flight. `block_bytes` is the alignment of the files.
+    pub(crate) fn next/*>next_writer_step*/(&mut self, block_bytes: u32, now: Monotonic) -> Next {
+        assert!(!self.in_flight, "only one frame is in flight at a time");
         let closing_seal = self.closing && !self.closed && !self.has_work();
-        let leaves_file = self.is_corrupt(self.files.back()) && !self.free.is_empty();
-        if self.open.is_none() && (self.seal_now || closing_seal || leaves_file) {
+        // The current file can't be released. If it is corrupt, an empty frame rolls to the next
+        // one.
+        let leaves_corrupt_file = self.is_corrupt(self.files.back()) && !self.free.is_empty();
+        if self.open.is_none() && (self.seal_now || closing_seal || leaves_corrupt_file) {
             self.open_frame();
             self.attached.flush = true;
         }
@@ -279,9 +319,9 @@ impl Journal {
                 Next::Idle { seal: !self.sealed }
             };
         };
-        let own_bytes = open.bytes_with(0);
-        let room_behind = self.last_directory.room(own_bytes, block);
-        let bytes = count(own_bytes + room_behind).next_multiple_of(u64::from(block));
+        let frame_bytes = open.bytes_with(0);
+        let previous_directory_bytes = self.last_directory.room(frame_bytes, block_bytes);
+        let bytes = count(frame_bytes + previous_directory_bytes).next_multiple_of(u64::from(block_bytes));
         let is_seal = open.is_empty();
         self.blocked = !self.make_room(bytes) && !self.extend_for(bytes);
         self.waiting_bytes = if self.blocked { bytes } else { 0 };
@@ -292,15 +332,17 @@ impl Journal {
             self.note_frame(bytes);
         }
         self.busy_at = now;
-        Next::Frame(self.take(block, room_behind))
+        Next::Frame(self.take(block_bytes, previous_directory_bytes))
     }
 
-    /// Whether a file in use has frames that may be corrupt.
+    /// Returns whether a file in use has frames that may be corrupt.
     pub(crate) fn is_corrupt(&self, file: Option<&JournalFile>) -> bool {
         file.is_some_and(|f| f.first_sequence > 0 && f.first_sequence <= self.corrupt_through)
     }
 
-    fn make_room(&mut self, bytes: u64) -> bool {
+    /// Rolls to a free file if the current one is full or corrupt. Returns whether a frame of
+    /// `bytes` then fits into prewritten space.
+    fn make_room/*>roll_if_needed*/(&mut self, bytes: u64) -> bool {
         let file_bytes = self.file_bytes();
         let current = self.files.back();
         let end = |f: &JournalFile| {
@@ -311,14 +353,15 @@ impl Journal {
             }
         };
         // A frame that is larger than a file has one of its own.
-        let full = current.is_none_or(|f| f.used > 0 && f.used + bytes > end(f))
+        let is_full = current.is_none_or(|f| f.used > 0 && f.used + bytes > end(f))
             || self.is_corrupt(current);
-        // A short disk may have no blocks to make the free file long enough.
+        // While space is short, the free file may never grow long enough. So stay if the frame fits
+        // here.
         let stays = self.is_short()
             && !self.is_corrupt(current)
             && current.is_some_and(|f| f.used + bytes <= f.prewritten)
             && self.free.first().is_some_and(|f| f.prewritten < bytes);
-        if full && !stays && !self.free.is_empty() {
+        if is_full && !stays && !self.free.is_empty() {
             let mut file = self.free.remove(0);
             file.used = 0;
             file.first_sequence = 0;
@@ -330,13 +373,15 @@ impl Journal {
             .is_some_and(|f| f.used + bytes <= f.prewritten)
     }
 
-    fn take(&mut self, block: u32, room_behind: usize) -> Frame {
-        let open = self.open.take().expect("checked by next");
+    /// Finishes the open frame, assigns it the next position in the current file, and marks it as
+    /// in flight.
+    fn take/*>finish_frame*/(&mut self, block_bytes: u32, previous_directory_bytes: usize) -> Frame {
+        let open = self.open.take().expect("a frame is open");
         let sequence = open.sequence();
         let mut flags = 0;
         if open.is_empty() {
             flags |= FLAG_SEAL;
-            // What still waits for room may need a seal to get some: that one is not the last.
+            // Blocked items may need a seal to free a file. Such a seal is not the closing one.
             if self.closing && !self.has_work() {
                 flags |= FLAG_CLOSING;
                 self.closed = true;
@@ -350,16 +395,16 @@ impl Journal {
             generation_first: self.generation_first,
             continues_after: self.continues_after,
             metadata_before: self.metadata_before,
-            block,
-            room_behind,
+            block: block_bytes,
+            room_behind: previous_directory_bytes,
         };
         let is_seal = open.is_empty();
         let (mut buf, rows) = open.finish(&stamp);
-        self.last_directory.repeat(&mut buf, room_behind);
+        self.last_directory.repeat(&mut buf, previous_directory_bytes);
         if rows.iter().any(|row| row.group == GroupId::METADATA) {
             self.metadata_before = MetadataBefore::at(sequence);
         }
-        let file = self.files.back_mut().expect("made room");
+        let file = self.files.back_mut().expect("a file has space for the frame");
         let position = file.used;
         file.used += count(buf.len());
         assert!(file.used <= file.prewritten);
@@ -393,21 +438,25 @@ impl Journal {
         }
     }
 
-    /// A frame is on disk, flushed or not. Released files come free.
-    pub(crate) fn done(
+    /// Records that the frame in flight is written, and recycles its buffer.
+    ///
+    /// If the frame was flushed, `flushed_live_from` is the `live_from` of its header. The retired
+    /// files below that sequence become free.
+    pub(crate) fn done/*>complete_write*/(
         &mut self,
-        (number, file): (u32, File),
+        file_number: u32,
+        file: File,
         buf: AlignedBuf,
         sequence: u64,
-        flushed: Option<u64>,
+        flushed_live_from: Option<u64>,
     ) {
         self.in_flight = false;
         self.flight_bytes = 0;
         self.extension = None;
-        if self.spare.len() < 2 && buf.capacity() <= SPARE_BYTES_MAX {
+        if self.spare.len() < SPARE_BUFFERS_MAX && buf.capacity() <= SPARE_BYTES_MAX {
             self.spare.push(buf);
         }
-        match flushed {
+        match flushed_live_from {
             Some(live_from) => {
                 assert!(sequence > self.flushed_through);
                 self.flushed_through = sequence;
@@ -420,24 +469,26 @@ impl Journal {
                 }
             }
             None => {
-                // A seal will flush it at the latest.
+                // The next seal flushes this frame, unless another frame does so first.
                 self.sealed = false;
-                self.unflushed.push(number, file);
+                self.unflushed.push(file_number, file);
                 self.seal_now |= self.unflushed.frames() > UNFLUSHED_MAX;
             }
         }
     }
 
-    /// Everything in the oldest file is settled or carried.
-    pub(crate) fn release(&mut self, last_sequence: u64) {
-        let front = self.files.pop_front().expect("a file to release");
-        assert_eq!(front.last_sequence, last_sequence);
-        self.retired.push_back(front);
+    /// Retires the oldest file, which ends with `last_sequence`. All its entries must be settled or
+    /// carried.
+    pub(crate) fn release/*>release_oldest_file*/(&mut self, last_sequence: u64) {
+        let oldest = self.files.pop_front().expect("a file to release");
+        assert_eq!(oldest.last_sequence, last_sequence);
+        self.retired.push_back(oldest);
         let next = self.files.front().expect("the file being filled stays");
-        // A disk may have written an early frame of that file to another one.
+        // The disk may have misdirected an early frame into the next file, so its first sequence
+        // can be too low.
         self.live_from = next.first_sequence.max(last_sequence + 1);
-        // Some frame must say so before the file comes free; what waits for that very file gives
-        // none.
+        // The file becomes free only once a frame records the new `live_from`. Items that wait for
+        // this very file produce no frame, so request a seal.
         if self.open.is_none() {
             self.seal_now = true;
         }
@@ -450,11 +501,14 @@ impl Journal {
         self.unflushed = Unflushed::new();
     }
 
-    pub(crate) fn hangs(&self, now: Monotonic) -> bool {
+    /// Returns whether the frame in flight has taken longer than [`HANGS_AFTER`].
+    pub(crate) fn hangs/*>is_write_hung*/(&self, now: Monotonic) -> bool {
         self.in_flight && now.since(self.busy_at) > HANGS_AFTER
     }
 
-    pub(crate) fn is_unasked(&self, now: Monotonic) -> bool {
+    /// Returns whether the journal has been idle for so long that an empty frame should test the
+    /// disk.
+    pub(crate) fn is_unasked/*>is_probe_due*/(&self, now: Monotonic) -> bool {
         !self.in_flight && !self.has_work() && now.since(self.busy_at) > ASKED_EVERY
     }
 
@@ -466,26 +520,27 @@ impl Journal {
         &self.dir
     }
 
-    /// Every frame up to this sequence is durable.
+    /// Returns the sequence through which all frames are durable.
     pub(crate) fn flushed_through(&self) -> u64 {
         self.flushed_through
     }
 
-    /// The writer has waited long enough for more. It seals the journal unless something has come.
+    /// Requests a seal, unless new items have arrived during the writer's idle timeout.
     pub(crate) fn seal_if_idle(&mut self) {
         self.seal_now = !self.has_work();
     }
 
-    /// The closing seal follows once nothing waits.
+    /// Requests the closing seal, which is written once the queues are empty.
     pub(crate) fn begin_close(&mut self) {
         self.closing = true;
     }
 
-    /// The closing seal was written.
+    /// Returns whether the closing seal was handed to the writer.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed
     }
 
+    /// Returns whether the oldest file in use has frames that may be corrupt.
     pub(crate) fn is_oldest_corrupt(&self) -> bool {
         self.is_corrupt(self.files.front())
     }

@@ -1,10 +1,10 @@
-//! What was written to the journal and waits for a flush: records of topics that are acknowledged
-//! before one.
+//! Tracks the frames that were written without a flush. They contain records of topics whose
+//! durability does not require one.
 
-/// Frames that were written since the last flush.
-pub(crate) struct Unflushed<F> {
-    frames: u32,
-    /// Where they are, each once, with their numbers.
+/// The number of frames written since the last flush, and the files that contain them.
+pub(crate) struct Unflushed/*>UnflushedFrames*/<F> {
+    frames/*>frame_count*/: u32,
+    /// The number and handle of each file that contains such frames.
     files: Vec<(u32, F)>,
 }
 
@@ -16,22 +16,24 @@ impl<F> Unflushed<F> {
         }
     }
 
-    pub(crate) fn push(&mut self, number: u32, file: F) {
+    /// Records that a frame was written to `file` without a flush.
+    pub(crate) fn push(&mut self, file_number: u32, file: F) {
         self.frames += 1;
-        if self.files.last().is_none_or(|(last, _)| *last != number) {
-            self.files.push((number, file));
+        if self.files.last().is_none_or(|(last, _)| *last != file_number) {
+            self.files.push((file_number, file));
         }
     }
 
-    pub(crate) fn frames(&self) -> u32 {
+    pub(crate) fn frames/*>frame_count*/(&self) -> u32 {
         self.frames
     }
 
-    /// All files but that one; None if there is nothing to flush.
-    pub(crate) fn take(&mut self, but: u32) -> Option<Vec<F>> {
-        let all = std::mem::replace(self, Self::new());
-        let others = all.files.into_iter().filter(|(number, _)| *number != but);
-        (all.frames > 0).then(|| others.map(|(_, file)| file).collect())
+    /// Resets the state, and returns the files to flush apart from the excluded one. Returns None
+    /// if no frame is unflushed.
+    pub(crate) fn take/*>take_files_except*/(&mut self, excluded_number: u32) -> Option<Vec<F>> {
+        let taken = std::mem::replace(self, Self::new());
+        let others = taken.files.into_iter().filter(|(number, _)| *number != excluded_number);
+        (taken.frames > 0).then(|| others.map(|(_, file)| file).collect())
     }
 }
 

@@ -1,4 +1,5 @@
-//! Admission: which appends a log takes, which must wait for memory, and how they are queued for the disk.
+//! Decides which appends the log accepts and which must wait for memory, and queues them for the
+//! disk.
 
 use std::time::Duration;
 
@@ -11,51 +12,56 @@ use crate::codec::count;
 use crate::journal::intake::Item;
 use crate::{Durability, Error, Event, Kind};
 
-/// Waiting producers are woken when a quarter of the budget is free.
-const RELEASES: u64 = 4;
-/// A disk that is merely busy makes room for a batch much sooner.
+/// Waiting producers are woken when the memory budget divided by this is free.
+const RELEASES/*>PRESSURE_RELIEF_DIVISOR*/: u64 = 4;
+/// The wait for memory after which a batch counts as starved. A disk that is merely busy frees
+/// memory much sooner.
 const STARVED_AFTER: Duration = Duration::from_secs(3);
 
 impl Core {
-    pub(crate) fn may_append(&self, key: Key, bytes: u64) -> Result<(GroupId, Slot), Error> {
+    /// Checks that the log and the group are open and intact, and that an entry of `bytes` is not
+    /// too large. Returns the group's id and slot.
+    pub(crate) fn may_append/*>check_appendable*/(&self, key: Key, bytes: u64) -> Result<(GroupId, Slot), Error> {
         let slot = self.groups.slot(key);
-        let found = slot.and_then(|slot| Some((slot, self.groups.at(slot)?)));
-        let refused = |kind| {
+        let lookup = slot.and_then(|slot| Some((slot, self.groups.at(slot)?)));
+        let refusal = |kind| {
             let error = Error::new(kind, "append");
-            match (key, found) {
+            match (key, lookup) {
                 (Key::Id(group), _) | (_, Some((_, (group, _)))) => error.group(group),
                 (Key::Slot(_), None) => error,
             }
         };
         if self.disk.is_closing() {
-            return Err(refused(Kind::Closed));
+            return Err(refusal(Kind::Closed));
         }
         if self.disk.is_fenced() {
-            return Err(refused(Kind::Fenced));
+            return Err(refusal(Kind::Fenced));
         }
         let Some((slot, (group, state))) =
-            found.filter(|(_, (_, group))| group.lifecycle == Lifecycle::Open)
+            lookup.filter(|(_, (_, group))| group.lifecycle == Lifecycle::Open)
         else {
-            return Err(refused(Kind::NoSuchGroup));
+            return Err(refusal(Kind::NoSuchGroup));
         };
         if let Some(corruption) = state.corruption.first() {
             let range = corruption.base_offset..corruption.next_offset;
             return Err(Error::corrupt("append", group, range));
         }
         if bytes > self.options.journal.entry_bytes_max() {
-            return Err(refused(Kind::TooLarge));
+            return Err(refusal(Kind::TooLarge));
         }
         Ok((group, slot))
     }
 
+    /// Checks that an append is allowed, and that there is disk space and memory for it. Raises
+    /// memory pressure if memory is lacking.
     pub(crate) fn admit(&mut self, key: Key, bytes: u64) -> Result<(), Error> {
         let (group, _) = self.may_append(key, bytes)?;
         if self.disk.is_full() || !self.journal.can_hold(bytes) {
             return Err(Error::new(Kind::DiskFull, "admit append").group(group));
         }
         if !self.has_memory(bytes) {
-            // The refused caller waits for `Pressure(false)`, which is only sent after `Pressure(true)`. So raise
-            // the pressure here, even if the budget is not used up.
+            // The refused caller waits for `Pressure(false)`, which is only sent after
+            // `Pressure(true)`. So raise the pressure here, even if the budget is not used up.
             let memory = &mut self.memory;
             memory.refused_bytes = memory.refused_bytes.max(bytes);
             self.set_pressure(true);
@@ -64,23 +70,30 @@ impl Core {
         Ok(())
     }
 
-    /// What a leader sends is bounded by its own log, and by nothing here. Beyond this, a group takes more
-    /// behind its end only once all that it has is settled: so each gets what it needs to commit.
-    pub(crate) fn may_follow(&self, group: GroupId, after: LogIndex) -> bool {
-        let is_much = self.memory.unsettled_bytes / 2 >= self.options.unsettled_bytes_max;
-        let state = self.groups.get(&group).filter(|_| is_much);
+    /// Returns whether a follower has memory for entries that follow the index `after`.
+    ///
+    /// Nothing else on this node limits how much a leader sends. Above twice the budget, a group
+    /// may extend its log only once all its entries are settled. So every group still receives what
+    /// it needs to commit.
+    pub(crate) fn may_follow/*>admits_follower_append*/(&self, group: GroupId, after: LogIndex) -> bool {
+        let is_over_budget = self.memory.unsettled_bytes / 2 >= self.options.unsettled_bytes_max;
+        let state = self.groups.get(&group).filter(|_| is_over_budget);
         state.is_none_or(|state| state.unsettled_bytes == 0 || after < state.last().index)
     }
 
-    fn has_memory(&self, bytes: u64) -> bool {
+    /// Returns whether `bytes` more fit into the budget for unsettled entries.
+    fn has_memory/*>has_memory_for*/(&self, bytes: u64) -> bool {
         self.fits(bytes, self.memory.unsettled_bytes)
     }
 
-    /// Whether so much more fits into the budget. One entry always does, however large it is.
-    fn fits(&self, bytes: u64, used: u64) -> bool {
-        used == 0 || used + bytes <= self.options.unsettled_bytes_max
+    /// Returns whether `bytes` fit into the unsettled budget beside `used_bytes`. An empty budget
+    /// accepts an entry of any size.
+    fn fits/*>fits_budget*/(&self, bytes: u64, used_bytes: u64) -> bool {
+        used_bytes == 0 || used_bytes + bytes <= self.options.unsettled_bytes_max
     }
 
+    /// Adds entries and a hard state to a group, and queues them for the journal or a bulk run.
+    /// `clock` is called only if a run is considered. See [`crate::Log::append`].
     pub(crate) fn append(
         &mut self,
         group: GroupId,
@@ -88,21 +101,21 @@ impl Core {
         hard_state: Option<HardState>,
         clock: impl FnOnce() -> (Monotonic, TimestampMs),
     ) -> Result<(), Error> {
-        let largest = entries.iter().map(|e| e.data.len()).max().unwrap_or(0);
-        let (_, slot) = self.may_append(group.into(), count(largest))?;
-        // What makes the group exist comes first.
+        let largest_bytes = entries.iter().map(|e| e.data.len()).max().unwrap_or(0);
+        let (_, slot) = self.may_append(group.into(), count(largest_bytes))?;
+        // The group record makes the group exist on disk, so it precedes the entries.
         if let Some(hard_state) = hard_state {
             self.set_hard_state(slot, hard_state);
         }
         let first = entries.first().map(|entry| entry.index);
         let last = entries.last().map(|entry| (entry.index, entry.term));
-        let end = self.groups.at(slot).map(|(_, state)| state.last().index);
-        if let Some(first) = first.filter(|first| Some(*first) <= end) {
+        let previous_last = self.groups.at(slot).map(|(_, state)| state.last().index);
+        if let Some(first) = first.filter(|first| Some(*first) <= previous_last) {
             self.cut_bulk(group, first);
         }
-        let mut at_once = false;
+        let mut is_persisted_at_once = false;
         if let Some((_, state)) = self.groups.at_mut(slot) {
-            at_once = state.config.durability == Durability::Memory;
+            is_persisted_at_once = state.config.durability == Durability::Memory;
             for entry in entries {
                 let appended = state.push(entry);
                 self.memory.unsettled_bytes += appended.added;
@@ -115,9 +128,9 @@ impl Core {
             self.enqueue(slot, first);
         }
         #[cfg(debug_assertions)]
-        let at_once = at_once || crate::planted::is_awake(crate::planted::Bug::AcknowledgesEarly);
+        let is_persisted_at_once = is_persisted_at_once || crate::planted::is_awake(crate::planted::Bug::AcknowledgesEarly);
         if let Some((index, term)) = last
-            && at_once
+            && is_persisted_at_once
         {
             self.events.push(Event::Persisted { group, index, term });
         }
@@ -126,15 +139,17 @@ impl Core {
         Ok(())
     }
 
-    /// A new term or vote is flushed before it counts. A commit index alone may be forgotten: it
-    /// goes along with the next record.
+    /// Stores a hard state, and queues a group record unless its term and vote are already durable.
+    ///
+    /// A change of only the commit index may be lost. It is reported as persisted at once, and is
+    /// written with the next record.
     fn set_hard_state(&mut self, slot: Slot, hard_state: HardState) {
         let Some((group, state)) = self.groups.at_mut(slot) else {
             return;
         };
-        let before = std::mem::replace(&mut state.hard_state, hard_state);
-        if before.term == hard_state.term
-            && before.vote == hard_state.vote
+        let previous = std::mem::replace(&mut state.hard_state, hard_state);
+        if previous.term == hard_state.term
+            && previous.vote == hard_state.vote
             && state.journaled.record_sequence != 0
             && state.journaled.record_sequence <= self.journal.flushed_through()
             && !state.journaled.record_queued
@@ -150,8 +165,8 @@ impl Core {
         });
     }
 
-    /// Queues what was appended from `first` on for the journal.
-    fn enqueue(&mut self, slot: Slot, first: LogIndex) {
+    /// Queues the group's entries from `first` on for the journal.
+    fn enqueue/*>enqueue_entries*/(&mut self, slot: Slot, first: LogIndex) {
         let Some((_, state)) = self.groups.at(slot) else {
             return;
         };
@@ -164,20 +179,25 @@ impl Core {
         }
     }
 
-    /// Whether a batch has found no room for seconds, and the disk is to blame. Followers may take more than the budget,
-    /// so on a slow disk they can keep it from what is led here for ever.
+    /// Returns whether a batch has been refused memory for seconds, and the disk is the cause.
+    ///
+    /// Followers may exceed the budget. So on a slow disk they can starve the leaders on this core
+    /// indefinitely.
     pub(crate) fn is_starved(&mut self, now: Monotonic) -> bool {
-        let refused = self.memory.refused_bytes;
-        if refused == 0 || self.has_memory(refused) {
+        let refused_bytes = self.memory.refused_bytes;
+        if refused_bytes == 0 || self.has_memory(refused_bytes) {
             self.memory.starved_since = None;
             return false;
         }
         let since = *self.memory.starved_since.get_or_insert(now);
-        now.since(since) > STARVED_AFTER && self.fits(refused, self.bytes_without_quorum())
+        // The disk is not the cause if the entries that wait for a quorum block the batch by
+        // themselves.
+        now.since(since) > STARVED_AFTER && self.fits(refused_bytes, self.bytes_without_quorum())
     }
 
-    /// The memory of groups whose entries are all flushed, and wait to be committed. No disk could free it.
-    fn bytes_without_quorum(&self) -> u64 {
+    /// Returns the unsettled memory of the groups whose entries are all flushed, and wait to be
+    /// committed. A faster disk could not free it.
+    fn bytes_without_quorum/*>bytes_awaiting_quorum*/(&self) -> u64 {
         let flushed_through = self.journal.flushed_through();
         let waiting = self.groups.iter().filter(|(_, group)| {
             let last = group.tail.back();
@@ -186,7 +206,9 @@ impl Core {
         waiting.map(|(_, group)| group.unsettled_bytes).sum()
     }
 
-    pub(crate) fn check_pressure(&mut self) {
+    /// Raises memory pressure when the budget is used up. Lowers it once a quarter is free and the
+    /// largest refused append fits.
+    pub(crate) fn check_pressure/*>update_pressure*/(&mut self) {
         let used = self.memory.unsettled_bytes;
         let limit = self.options.unsettled_bytes_max;
         self.set_pressure(if self.memory.pressure {
@@ -196,15 +218,16 @@ impl Core {
         });
     }
 
-    fn set_pressure(&mut self, next: bool) {
-        if next == self.memory.pressure {
+    /// Sets the memory pressure, and emits an event if it has changed.
+    fn set_pressure(&mut self, has_pressure: bool) {
+        if has_pressure == self.memory.pressure {
             return;
         }
-        self.memory.pressure = next;
-        if !next {
+        self.memory.pressure = has_pressure;
+        if !has_pressure {
             self.memory.refused_bytes = 0;
         }
-        self.events.push(Event::Pressure(next));
+        self.events.push(Event::Pressure(has_pressure));
     }
 
     pub(crate) fn has_events(&self) -> bool {

@@ -1,7 +1,8 @@
-//! Chooses between the journal and a run, by what waits for the disk. The write path of the manual has the table.
+//! Chooses between the journal and a bulk run, by how much waits for the disk.
+//! `docs/internals/write-path.md` has the decision table.
 //!
-//! A run writes each byte once, and takes two flushes in a row. That pays if the run is long, and if the disk has
-//! other work meanwhile.
+//! A run writes each byte once, but takes two consecutive flushes. That pays off if the run is
+//! long, and if the disk has other work meanwhile.
 
 use corelog_base::LogIndex;
 
@@ -9,84 +10,100 @@ use super::group::Group;
 use crate::codec::count;
 use crate::options::{BulkOptions, Durability};
 
-/// A batch of less than a sixth of a large one is hardly longer than its reference.
-const MEDIUM_PARTS: u64 = 6;
-/// A group's stream is worth runs if as much as so many large batches waits. Shorter runs cost more than they save.
+/// The ratio of a large batch to the smallest batch that may start a run. A smaller one is hardly
+/// longer than its reference.
+const MEDIUM_PARTS/*>MEDIUM_BATCH_DIVISOR*/: u64 = 6;
+/// The backlog of one group, in large batches, from which runs pay off. Shorter runs cost more than
+/// they save.
 const PIPELINE_BATCHES: u64 = 3;
-/// A core is busy while as much as so many large batches waits.
+/// The backlog of a core, in large batches, from which it counts as busy.
 const BUSY_BATCHES: u64 = 5;
-/// On any disk, the system calls of a run cost about as much as writing this many bytes again. If a
-/// flush is measured to cost a multiple of that, all sizes above are multiplied by it.
+/// The cost of a run's system calls on any disk, expressed as bytes written. If a flush is measured
+/// to cost a multiple of this, the size of a large batch is multiplied accordingly.
 const RUN_CPU_COST_BYTES: u64 = 128 << 10;
-/// A stream that has preferred runs for this long gets them, however much they take along.
+/// The bytes of appends that favour runs after which a group gets one, however many journaled
+/// entries it must include.
 const STREAK_BYTES_MAX: u64 = 2 << 20;
+/// The approximate number of appends that a moving mean covers.
+const MEAN_WINDOW_APPENDS: u64 = 8;
 
-/// How many bytes waited for the disk when the last eight appends came, on average. The mean keeps a stream on its way
-/// when a burst begins at an idle disk.
+/// The moving mean of the bytes that waited for the disk at recent appends. Averaging keeps a
+/// stream on its path when a burst begins on an idle disk.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Depth(Option<u64>);
+pub(super) struct Depth/*>MeanQueueDepth*/(Option<u64>);
 
 impl Depth {
+    /// Adds a sample, and returns the new mean.
     fn add(&mut self, bytes: u64) -> u64 {
-        *self
-            .0
-            .insert(self.0.map_or(bytes, |mean| (7 * mean + bytes) / 8))
+                let mean = self.0.map_or(bytes, |mean| {
+                    ((MEAN_WINDOW_APPENDS - 1) * mean + bytes) / MEAN_WINDOW_APPENDS
+                });
+                *self.0.insert(mean)
     }
 }
 
-/// What a core has under way beside an append.
-pub(super) struct Others<'a> {
-    pub(super) depth: &'a mut Depth,
+/// The write load of a core at the time of an append.
+pub(super) struct Others/*>PendingWrites*/<'a> {
+    /// The core's moving mean, which the append updates.
+    pub(super) depth/*>queue_depth*/: &'a mut Depth,
+    /// The sequence of the first journal frame that is not written yet.
     pub(super) unwritten_from: u64,
+    /// The estimated bytes that wait for the disk, without this append.
     pub(super) bytes: u64,
-    /// How many bytes the disk writes in the time of one flush.
+    /// The bytes that the disk writes in the time of one flush.
     pub(super) flush_cost_bytes: u64,
+    /// Producers write to some core of this node.
     pub(super) has_producers: bool,
 }
 
 impl BulkOptions {
+    /// Returns the size of the smallest batch that may start a run.
     pub(super) fn batch_bytes_min(&self) -> u64 {
         self.entry_bytes_min / MEDIUM_PARTS
     }
 }
 
 impl Group {
-    /// Whether the entries from `first` on, which have so many `bytes`, are better written by a run.
+    /// Returns whether a run is better than the journal for the entries from `first` on, which have
+    /// `bytes` in total. Updates the moving means.
     pub(super) fn prefers_run(
         &mut self,
-        (first, bytes): (LogIndex, u64),
-        others: Others<'_>,
+                first: LogIndex,
+                bytes: u64,
+        pending: Others<'_>,
         options: &BulkOptions,
     ) -> bool {
-        let flush_factor = (others.flush_cost_bytes / RUN_CPU_COST_BYTES).max(1);
+        let flush_factor = (pending.flush_cost_bytes / RUN_CPU_COST_BYTES).max(1);
         let large_bytes = options.entry_bytes_min.saturating_mul(flush_factor);
         let earlier = self
             .tail
             .range(..self.place(first))
             .rev()
             .take((2 * MEDIUM_PARTS * PIPELINE_BATCHES * flush_factor) as usize);
-        let earlier = earlier.take_while(|t| t.sequence >= others.unwritten_from);
+        let earlier = earlier.take_while(|t| t.sequence >= pending.unwritten_from);
         let earlier_bytes: u64 = earlier.map(|t| count(t.entry.data.len())).sum();
-        let ahead = self.bulk.get_or_insert_default().depth.add(earlier_bytes);
+        let ahead_bytes = self.bulk.get_or_insert_default().depth.add(earlier_bytes);
         let is_pipelined =
-            2 * ahead >= bytes && ahead + bytes >= large_bytes.saturating_mul(PIPELINE_BATCHES);
-        let is_busy = others.depth.add(others.bytes + bytes) / BUSY_BATCHES >= large_bytes;
-        // Nobody waits for the second flush, or the operator has asked for it.
-        let has_time =
+            2 * ahead_bytes >= bytes && ahead_bytes + bytes >= large_bytes.saturating_mul(PIPELINE_BATCHES);
+        let is_busy = pending.depth.add(pending.bytes + bytes) / BUSY_BATCHES >= large_bytes;
+        // The second flush is acceptable if no producer waits for it, or if the operator has forced
+        // runs.
+        let ignores_latency =
             self.config.durability == Durability::Memory || options.bytes_per_second_min == 0;
-        let is_deep = is_pipelined || bytes >= large_bytes && is_busy;
+        let is_queue_deep = is_pipelined || bytes >= large_bytes && is_busy;
         let streak = &mut self.bulk.get_or_insert_default().streak_bytes;
-        *streak = if is_deep {
+        *streak = if is_queue_deep {
             STREAK_BYTES_MAX.min(*streak + bytes)
         } else {
             streak.saturating_sub(bytes)
         };
         let streak_bytes = *streak;
-        let may_start = || !others.has_producers || self.is_worth_a_first_run(first, streak_bytes);
-        bytes >= options.entry_bytes_min && has_time || is_deep && may_start()
+        let may_start = || !pending.has_producers || self.is_worth_a_first_run(first, streak_bytes);
+        bytes >= options.entry_bytes_min && ignores_latency || is_queue_deep && may_start()
     }
 
-    /// Whether a stream has lasted long enough for a run that takes the entries before `first` along.
+    /// Returns whether a stream has lasted long enough to justify a run that includes the journaled
+    /// entries before `first`.
     ///
     /// That write is not paced. After a short stall of the disk all partitions look pipelined, and
     /// their runs would cause a longer stall.
@@ -101,9 +118,9 @@ impl Group {
             .rev()
             .take_while(|t| t.place.is_none());
         let bytes_max = RUN_CPU_COST_BYTES + 2 * streak_bytes;
-        let left = journaled.try_fold(bytes_max, |left, t| {
-            left.checked_sub(count(t.entry.data.len()))
+        let remaining_bytes = journaled.try_fold(bytes_max, |remaining_bytes, t| {
+            remaining_bytes.checked_sub(count(t.entry.data.len()))
         });
-        left.is_some()
+        remaining_bytes.is_some()
     }
 }

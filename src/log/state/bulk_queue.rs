@@ -1,4 +1,4 @@
-//! Whose turn it is to write around the journal, and how a group's entries get into runs and out of them.
+//! Schedules the groups that write bulk runs, and moves their entries between runs and the journal.
 //!
 //! The state of one group is in `bulk.rs`.
 
@@ -19,56 +19,66 @@ use crate::codec::count;
 use crate::is_full;
 use crate::journal::intake::Item;
 
-/// Groups that write at the same time. The kernel merges their flushes; the others gather longer runs meanwhile.
+/// The maximum number of groups that write runs at the same time. The kernel merges their flushes,
+/// and other groups accumulate longer runs meanwhile.
 const WRITERS_MAX: usize = 32;
-// Each has two runs under way, and the settler and a release have 16 writes each.
+// Each writer has two runs in flight. The settler and a release have 16 writes each.
 const _: () = assert!(3 * WRITERS_MAX < corelog_rt::WRITES_MAX);
-/// A run is written beside an earlier one of its group if it is worth so many large entries.
-const SECOND_RUN_ENTRIES: u64 = 16;
+/// The minimum size, in large entries, of a run that starts while its group has another in flight.
+const SECOND_RUN_ENTRIES/*>SECOND_RUN_ENTRIES_MIN*/: u64 = 16;
+/// Bulk writers use at most the budget of open segment files divided by this.
+const OPEN_FILES_DIVISOR: usize = 8;
 
 /// The groups of a core that have runs to write.
 #[derive(Default)]
 pub(crate) struct BulkQueue {
     rate: BulkRate,
-    depth: Depth,
-    /// One whose turn is not `Waiting` any more is passed over.
+    /// The mean of the core's bytes that wait for the disk.
+    depth/*>queue_depth*/: Depth,
+    /// The groups that wait for a writer. A group whose turn is no longer `Waiting` is skipped.
     waiting: VecDeque<GroupId>,
+    /// The groups that have a writer task.
     writing: Vec<GroupId>,
-    /// When the first of them began, or the last run was done.
-    advanced: Option<Monotonic>,
+    /// The time at which the last run completed, or the first of the current writers began.
+    advanced/*>last_progress*/: Option<Monotonic>,
 }
 
-/// What a turn has written so far.
+/// The progress of a bulk writer within its group's turn.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Course {
-    Begins,
-    /// A run is under way.
-    Writes,
-    /// All of its runs are done.
-    Pauses,
+pub(crate) enum Course/*>TurnProgress*/ {
+    /// No run has started yet.
+    Begins/*>Starting*/,
+    /// A run is being written.
+    Writes/*>RunInFlight*/,
+    /// All runs that were started have completed.
+    Pauses/*>BetweenRuns*/,
 }
 
 impl BulkQueue {
+    /// Returns whether groups wait for a bulk writer.
     pub(crate) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Since when the disk has finished no run. One that is only slow takes long for each of many runs.
-    pub(crate) fn waits_since(&self) -> Option<Monotonic> {
+    /// Returns since when no run has completed, or None if no group is writing. Single runs are not
+    /// timed, because each of many concurrent runs takes long on a disk that is merely slow.
+    pub(crate) fn waits_since/*>no_progress_since*/(&self) -> Option<Monotonic> {
         self.advanced.filter(|_| !self.writing.is_empty())
     }
 }
 
 impl Core {
-    /// Whether the entries that were appended from `first` on wait for a run. If not, they are for the journal.
-    pub(super) fn holds_back(
+    /// Decides whether the new entries from `first` on wait for a run, and schedules it. If this
+    /// returns false, the caller queues them for the journal.
+    pub(super) fn holds_back/*>withhold_for_run*/(
         &mut self,
         slot: Slot,
         first: LogIndex,
         clock: impl FnOnce() -> (Monotonic, TimestampMs),
     ) -> bool {
-        // A run is not paced, and takes its group's unsettled batches along. A repair that changed its way now and then
-        // would make producers wait for MiB, so the size alone decides.
+        // A run is not paced, and includes its group's unsettled batches. A repair that alternated
+        // between journal and runs would make producers wait for megabytes, so the size alone
+        // decides.
         let is_by_size = self.is_repaired_beside_producers();
         let has_producers = self.has_producers();
         let bytes_min = if is_by_size {
@@ -79,54 +89,57 @@ impl Core {
         let Some((group, state)) = self.groups.at_mut(slot) else {
             return false;
         };
-        let is_behind_held = state.bulk.as_ref().is_some_and(|b| b.held_from.is_some());
+        let follows_withheld = state.bulk.as_ref().is_some_and(|b| b.held_from.is_some());
         let Some((last, bytes)) = state.large_from(first, bytes_min) else {
-            return is_behind_held;
+            return follows_withheld;
         };
         let (unwritten_from, journal_bytes) = self.journal.unwritten();
-        // Each is taken to be of this size.
+        // Assume that each queued write is as large as this append.
         let queued =
             count(self.bulk.writing.len() + self.bulk.waiting.len() + self.journal.backlog_items());
-        let others = Others {
+        let pending = Others {
             depth: &mut self.bulk.depth,
             unwritten_from,
             bytes: journal_bytes + queued * bytes,
             flush_cost_bytes: self.claims.budget.flush_cost_bytes(),
             has_producers,
         };
-        // Entries behind held ones wait for that run anyway.
-        if !state.prefers_run((first, bytes), others, &self.options.bulk)
-            && !is_behind_held
+        // Entries that follow withheld ones wait for that run anyway.
+        if !state.prefers_run(first, bytes, pending, &self.options.bulk)
+            && !follows_withheld
             && !is_by_size
         {
             return false;
         }
         let (now, wall) = clock();
-        let is_free = !self.is_held(group);
+        let is_segment_free = !self.is_held(group);
         let is_due = self.bulk.rate.add(bytes, now, &self.options.bulk)
-            && self.make_due(group, first..=last, (is_free, wall));
+            && self.make_due(group, first..=last, is_segment_free, wall);
         let state = self.groups.at_mut(slot);
         if is_due && let Some(bulk) = state.and_then(|(_, state)| state.bulk.as_mut()) {
             bulk.held_from.get_or_insert(first);
         }
-        is_due || is_behind_held
+        is_due || follows_withheld
     }
 
-    /// Whether runs will take these entries. See [`Group::open_way`](super::group::Group::open_way).
-    fn make_due(
+    /// Marks entries as due for runs, and queues the group or wakes its writer. Returns false if
+    /// runs can't write them. See [`Group::open_way`](super::group::Group::open_way).
+    fn make_due/*>schedule_run*/(
         &mut self,
         group: GroupId,
         due: RangeInclusive<LogIndex>,
-        (is_free, now): (bool, TimestampMs),
+                is_segment_free: bool,
+                now: TimestampMs,
     ) -> bool {
-        let takes_writes = !self.disk.is_stopping() && !self.disk.is_full();
-        let Some(state) = self.groups.get_mut(&group).filter(|_| takes_writes) else {
+        let accepts_writes = !self.disk.is_stopping() && !self.disk.is_full();
+        let Some(state) = self.groups.get_mut(&group).filter(|_| accepts_writes) else {
             return false;
         };
-        // A start may still look behind the segment's end for what was cut off.
-        let is_free = is_free && !state.needs_cut_off(self.journal.flushed_through());
-        let way = state.open_way(due, (is_free, now), self.options.bulk.batch_bytes_min());
-        let Some(bulk) = state.bulk.as_mut().filter(|_| way == Way::Open) else {
+        // Until a truncation is durable, recovery may read the truncated entries past the segment's
+        // end.
+        let is_segment_free = is_segment_free && !state.needs_cut_off(self.journal.flushed_through());
+        let eligibility = state.open_way(due, is_segment_free, now, self.options.bulk.batch_bytes_min());
+        let Some(bulk) = state.bulk.as_mut().filter(|_| eligibility == Way::Open) else {
             return false;
         };
         match bulk.turn {
@@ -140,16 +153,20 @@ impl Core {
         true
     }
 
-    /// The settler has ended a cycle, which may have cleared the way. Then runs take over what is left. Otherwise a
-    /// steady stream would keep the settler at work for ever, and never find the segment free.
+    /// Schedules a run for the entries that were blocked until the settle cycle that has just
+    /// ended. Returns true if it did.
+    ///
+    /// Otherwise a steady stream would keep the settler busy for ever, and never find the segment
+    /// free.
     pub(crate) fn resume_bulk(&mut self, group: GroupId, now: TimestampMs) -> bool {
         let state = self.groups.get(&group).filter(|g| g.is_bulk_blocked());
         let blocked = state.and_then(|g| g.bulk.as_ref()).map(|b| b.blocked);
-        blocked.is_some_and(|index| self.make_due(group, index..=index, (true, now)))
+        blocked.is_some_and(|index| self.make_due(group, index..=index, true, now))
     }
 
-    /// The next group whose task may start, and what wakes this task.
-    pub(crate) fn begin_turn(&mut self, now: Monotonic) -> Option<(GroupId, Notify)> {
+    /// Gives the next waiting group its turn to write runs, if a writer is available. Returns the
+    /// group, and the signal that wakes its task.
+    pub(crate) fn begin_turn/*>begin_bulk_turn*/(&mut self, now: Monotonic) -> Option<(GroupId, Notify)> {
         while self.bulk.writing.len() < self.writers_max() {
             let group = self.bulk.waiting.pop_front()?;
             let bulk = self.groups.get_mut(&group).and_then(|g| g.bulk.as_mut());
@@ -163,20 +180,21 @@ impl Core {
         None
     }
 
-    /// Each has a file open.
-    fn writers_max(&self) -> usize {
+    /// Returns how many groups may write runs at the same time. Each of them keeps a file open.
+    fn writers_max/*>bulk_writers_max*/(&self) -> usize {
         WRITERS_MAX
-            .min(self.options.segment_files_max as usize / 8)
+            .min(self.options.segment_files_max as usize / OPEN_FILES_DIVISOR)
             .max(1)
     }
 
-    /// The next run of a group whose turn it is. It makes way for groups that wait.
-    pub(crate) fn next_run(&self, group: GroupId, course: Course, now: TimestampMs) -> Option<Run> {
+    /// Returns the next run of a group whose turn it is. After its first run, the group yields to
+    /// those that wait for a writer.
+    pub(crate) fn next_run(&self, group: GroupId, progress: Course, now: TimestampMs) -> Option<Run> {
         let is_crowded = self.bulk.has_waiting() && self.bulk.writing.len() >= self.writers_max();
-        if self.disk.is_stopping() || is_crowded && course != Course::Begins {
+        if self.disk.is_stopping() || is_crowded && progress != Course::Begins {
             return None;
         }
-        let entries_min = match course {
+        let entries_min = match progress {
             Course::Writes => SECOND_RUN_ENTRIES,
             Course::Begins | Course::Pauses => 0,
         };
@@ -184,48 +202,53 @@ impl Core {
         self.groups.get(&group)?.next_run(bytes_min, now)
     }
 
-    /// A run is on its way; the next one goes behind it.
-    pub(crate) fn run_started(&mut self, group: GroupId, end: Chain) {
+    /// Moves the group's cursor to the `end` of a run that has started, so that the next run
+    /// follows it.
+    pub(crate) fn run_started/*>record_run_started*/(&mut self, group: GroupId, end: Chain) {
         let bulk = self.groups.get_mut(&group).and_then(|g| g.bulk.as_mut());
-        if let Some(chain) = bulk.and_then(|bulk| bulk.chain.as_mut()) {
-            *chain = end;
+        if let Some(cursor) = bulk.and_then(|bulk| bulk.chain.as_mut()) {
+            *cursor = end;
         }
     }
 
-    /// The data of a run are durable where `placed` says: the journal may refer to them.
+    /// Records where the entries of a durable run lie, and queues references to them for the
+    /// journal. Ignores the run if the group has left bulk mode meanwhile.
     ///
     /// # Panics
-    /// If an entry of it was cut off or settled, and the chain is still there.
-    pub(crate) fn run_done(
+    /// If an entry of the run was truncated or settled, although the group still has its cursor.
+    pub(crate) fn run_done/*>complete_run*/(
         &mut self,
         group: GroupId,
         run: &Run,
-        placed: Vec<Placed>,
+        placements: Vec<Placed>,
         now: Monotonic,
     ) {
         self.bulk.advanced = Some(now);
-        let counts = |bulk: &Bulk| bulk.chain.is_some();
+        let has_cursor = |bulk: &Bulk| bulk.chain.is_some();
         let state = self.groups.get_mut(&group);
-        let Some(state) = state.filter(|g| g.bulk.as_deref().is_some_and(counts)) else {
+        let Some(state) = state.filter(|g| g.bulk.as_deref().is_some_and(has_cursor)) else {
             return;
         };
         let mut next = run.chain.next;
-        // A release may have queued later ones of these entries. Their references must not pass those of earlier ones.
-        let end = LogIndex(next.0 + count(placed.len()));
+        // A release may have queued some of these entries already. Their references must not
+        // overtake those of earlier entries.
+        let end = LogIndex(next.0 + count(placements.len()));
         self.journal.withdraw_carried(group, next..end);
-        for (entry, placed) in run.entries.iter().zip(placed) {
+        for (entry, placement) in run.entries.iter().zip(placements) {
             let index = entry.index;
             let term = entry.term;
             assert!(
                 index > state.settled.index,
-                "only runs write behind a chain"
+                "the entries of a run in flight are not settled"
             );
-            let at = state.place(index);
-            let tail = &mut state.tail[at];
+            let tail_index = state.place(index);
+            let tail = &mut state.tail[tail_index];
             assert_eq!((tail.entry.index, tail.entry.term), (index, term));
-            (tail.place, tail.sums) = (Some(placed.place), Some(placed.sums));
+                        tail.place = Some(placement.place);
+                        tail.sums = Some(placement.sums);
             let group = group.into();
-            // What is carried is framed first, so no start finds a reference behind an entry with its data.
+            // Carried items are framed first. So recovery never finds a reference after an
+            // unsettled entry that is only in the journal.
             match tail.sequence {
                 UNFRAMED => self.journal.enqueue(Item::Entry { group, index, term }),
                 _ => self.journal.carry(Item::Entry { group, index, term }),
@@ -234,41 +257,43 @@ impl Core {
         }
         let last = state.last().index;
         if let Some(bulk) = &mut state.bulk {
-            let held_from = bulk.held_from.map(|from| from.max(next));
-            bulk.held_from = held_from.filter(|from| *from <= last);
+            let withheld_from = bulk.held_from.map(|from| from.max(next));
+            bulk.held_from = withheld_from.filter(|from| *from <= last);
             bulk.wake_waiters();
         }
         self.fill();
     }
 
-    /// A run could not be written: its entries go by way of the journal, if that may go on.
-    pub(crate) fn run_failed(&mut self, group: GroupId, error: &io::Error) {
+    /// Sends the entries of a failed run to the journal. Fences the log instead, unless the disk is
+    /// full or the file is missing.
+    pub(crate) fn run_failed/*>handle_failed_run*/(&mut self, group: GroupId, error: &io::Error) {
         if is_full(error) {
             // The journal waits for space.
             self.note_full("write entries to a segment", error);
         } else if error.kind() == io::ErrorKind::NotFound {
-            // Whoever settles these entries puts another file there.
+            // The task that settles these entries creates a new file.
         } else {
             self.fence(format!("write entries to a segment: {error}"));
         }
-        // The next writer opens the file anew, and so flushes the length that this run may have left.
+        // The next writer reopens the file, which flushes any length that this run has left.
         if let Some(map) = self.groups.get(&group).and_then(|g| g.segments.newest()) {
             self.cache.written.take(map.id());
         }
         self.leave_bulk(group);
     }
 
-    /// Nothing of the group is under way any more, and its task has closed the file.
-    pub(crate) fn end_turn(&mut self, group: GroupId, now: TimestampMs) {
+    /// Ends a group's turn, after its writer has finished all runs and dropped the file. Queues the
+    /// group again if it has more to write.
+    pub(crate) fn end_turn/*>end_bulk_turn*/(&mut self, group: GroupId, now: TimestampMs) {
         self.bulk.writing.retain(|writer| *writer != group);
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        let goes_on = !self.disk.is_stopping() && state.has_run(now);
+        let has_more_runs = !self.disk.is_stopping() && state.has_run(now);
         let Some(bulk) = &mut state.bulk else {
             return;
         };
-        if goes_on {
+        if has_more_runs {
             bulk.turn = Turn::Waiting;
             self.bulk.waiting.push_back(group);
             bulk.wake_waiters();
@@ -278,7 +303,8 @@ impl Core {
         }
     }
 
-    /// Ends the chain. All entries that wait go to the journal at once, also those of runs that are under way.
+    /// Ends a group's bulk mode, and queues all its withheld entries for the journal, including
+    /// those of runs in flight.
     pub(crate) fn leave_bulk(&mut self, group: GroupId) {
         let bulk = self.groups.get_mut(&group).and_then(|g| g.bulk.as_mut());
         let Some(bulk) = bulk else {
@@ -291,25 +317,27 @@ impl Core {
         self.release_held(group);
     }
 
-    /// The entries from `first` on are about to be cut off.
-    pub(super) fn cut_bulk(&mut self, group: GroupId, first: LogIndex) {
+    /// Ends a group's bulk mode, because its entries from `first` on are about to be truncated.
+    pub(super) fn cut_bulk/*>leave_bulk_for_truncation*/(&mut self, group: GroupId, first: LogIndex) {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        let cut = state.tail.get(state.place(first));
-        let is_placed = cut.is_some_and(|t| t.place.is_some());
+        let first_truncated = state.tail.get(state.place(first));
+        let is_placed = first_truncated.is_some_and(|t| t.place.is_some());
         let Some(bulk) = &mut state.bulk else {
             return;
         };
-        let is_written = bulk.chain.as_ref().is_some_and(|chain| chain.next > first);
+        let is_written = bulk.chain.as_ref().is_some_and(|cursor| cursor.next > first);
         self.stats.bulk_truncations += u64::from(is_placed || is_written);
         bulk.held_from = bulk.held_from.filter(|from| *from < first);
-        (bulk.due_through, bulk.blocked) = (LogIndex(0), LogIndex(0));
+                bulk.due_through = LogIndex(0);
+                bulk.blocked = LogIndex(0);
         self.leave_bulk(group);
     }
 
-    /// Queues the entries that no run will take for the journal. The caller fills the frame.
-    fn release_held(&mut self, group: GroupId) {
+    /// Queues the withheld entries for the journal, because no run will write them. The caller
+    /// fills the frame.
+    fn release_held/*>enqueue_withheld*/(&mut self, group: GroupId) {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
@@ -318,7 +346,9 @@ impl Core {
         };
         bulk.wake_waiters();
         let due = std::mem::take(&mut bulk.due_through);
-        if bulk.chain.as_ref().is_none_or(|chain| chain.next <= due) {
+        // Remember the due entries that no run has reached, so that runs resume after a settle
+        // cycle.
+        if bulk.chain.as_ref().is_none_or(|cursor| cursor.next <= due) {
             bulk.blocked = bulk.blocked.max(due);
         }
         let Some(from) = bulk.held_from.take().filter(|_| !self.disk.is_fenced()) else {
@@ -333,45 +363,47 @@ impl Core {
         }
     }
 
-    /// The log stops: no more turns begin.
-    pub(crate) fn leave_waiting(&mut self) {
+    /// Sends the entries of all groups that wait for a bulk writer to the journal, because the log
+    /// is stopping.
+    pub(crate) fn leave_waiting/*>cancel_waiting_turns*/(&mut self) {
         while let Some(group) = self.bulk.waiting.pop_front() {
             self.leave_bulk(group);
         }
         self.fill();
     }
 
-    /// Some while a task has the group's newest segment open for runs.
-    pub(crate) fn bulk_writer(&mut self, group: GroupId) -> Option<Receiver<()>> {
+    /// Returns a receiver for the progress of the group's bulk writer, or None if it has no writer.
+    pub(crate) fn bulk_writer/*>watch_bulk_writer*/(&mut self, group: GroupId) -> Option<Receiver<()>> {
         let bulk = self.groups.get_mut(&group)?.bulk.as_mut()?;
         (bulk.turn == Turn::Writing).then(|| bulk.progress())
     }
 
-    /// Some while the next entries to settle are on their way into the segment.
-    pub(crate) fn run_before_cycle(&mut self, group: GroupId) -> Option<Receiver<()>> {
+    /// Returns a receiver to wait on, if a run has yet to write the next entries to settle.
+    pub(crate) fn run_before_cycle/*>watch_run_before_settle*/(&mut self, group: GroupId) -> Option<Receiver<()>> {
         let state = self.groups.get_mut(&group)?;
         let has_work = state.committed > state.settled.index;
-        let waits = has_work && state.is_in_bulk() && !state.is_first_placed();
-        let bulk = state.bulk.as_mut().filter(|_| waits)?;
+        let must_wait = has_work && state.is_in_bulk() && !state.is_first_placed();
+        let bulk = state.bulk.as_mut().filter(|_| must_wait)?;
         Some(bulk.progress())
     }
 
-    /// The groups that keep entries from the journal, each with its last entry.
-    pub(crate) fn held_back(&self) -> Vec<(GroupId, LogIndex)> {
+    /// Returns the groups that may withhold entries from the journal, each with its last index.
+    pub(crate) fn held_back/*>groups_in_bulk*/(&self) -> Vec<(GroupId, LogIndex)> {
         let writing = self.bulk.writing.iter();
         let groups = writing.chain(&self.bulk.waiting);
         let last = |group: &GroupId| Some((*group, self.groups.get(group)?.last().index));
         groups.filter_map(last).collect()
     }
 
-    /// Some while the journal has heard nothing of this entry.
-    pub(crate) fn run_before_flush(
+    /// Returns a receiver to wait on, if the entry at `index` is still withheld from the journal
+    /// for a run.
+    pub(crate) fn run_before_flush/*>watch_run_before_flush*/(
         &mut self,
         group: GroupId,
         index: LogIndex,
     ) -> Option<Receiver<()>> {
         let bulk = self.groups.get_mut(&group)?.bulk.as_mut()?;
-        let is_held = bulk.held_from.is_some_and(|from| from <= index);
-        is_held.then(|| bulk.progress())
+        let is_withheld = bulk.held_from.is_some_and(|from| from <= index);
+        is_withheld.then(|| bulk.progress())
     }
 }

@@ -1,4 +1,4 @@
-//! Tells a stream of large batches from a lone one.
+//! Distinguishes a stream of large batches from occasional ones.
 
 use corelog_base::Monotonic;
 
@@ -7,17 +7,18 @@ use crate::BulkOptions;
 /// A leaky bucket of the bytes of a core's large batches.
 #[derive(Default)]
 pub(super) struct BulkRate {
+    /// The fill level of the bucket.
     bytes: u64,
-    at: Monotonic,
+    at/*>last_update*/: Monotonic,
 }
 
 impl BulkRate {
-    /// Counts large batches. True if they are part of a stream.
+    /// Adds the bytes of large batches, and returns whether they are part of a sustained stream.
     pub(super) fn add(&mut self, bytes: u64, now: Monotonic, options: &BulkOptions) -> bool {
-        let passed_ns = now.since(self.at).as_nanos();
-        let leaked = passed_ns * u128::from(options.bytes_per_second_min) / 1_000_000_000;
+        let elapsed_ns = now.since(self.at).as_nanos();
+        let leaked = elapsed_ns * u128::from(options.bytes_per_second_min) / 1_000_000_000;
         let leaked = u64::try_from(leaked).unwrap_or(u64::MAX);
-        // The upper half bridges a short pause of the stream.
+        // The bucket holds twice the threshold, so that a short pause does not end the stream.
         let bytes_max = options.bytes_ahead_min.saturating_mul(2);
         self.bytes = (self.bytes.saturating_sub(leaked) + bytes).min(bytes_max);
         self.at = now;
@@ -31,7 +32,8 @@ mod tests {
 
     use super::*;
 
-    /// Each step: so many batches of so many kB, the ms before each, and how many of them count as a stream.
+    /// Runs steps of (batches, kB per batch, ms before each, expected number that count as a
+    /// stream).
     fn check(steps: &[(u64, u64, u64, usize)]) {
         let mut rate = BulkRate::default();
         let mut now = Monotonic::default();

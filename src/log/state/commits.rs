@@ -1,7 +1,7 @@
-//! Journals commit indexes, which appends don't carry.
+//! Writes commit indexes to the journal, since appends don't include them.
 //!
-//! Raft needs none of them after a restart. But a replica defends only committed entries against a leader that contradicts
-//! them, as one does that a restored backup has helped to elect.
+//! Raft does not need them after a restart. But a replica defends only committed entries against a
+//! leader that contradicts them, such as one elected with the vote of a restored backup.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,13 @@ use corelog_base::{CollectTree, EntryKind, GroupId};
 
 use super::core::Core;
 
-/// The groups that have committed more than their records say. None on a node that has never had a peer.
-pub(super) type MovedCommits = Option<BTreeSet<GroupId>>;
+/// The groups whose commit index is ahead of their group record. None on a node that has never had
+/// a peer.
+pub(super) type MovedCommits/*>AdvancedCommits*/ = Option<BTreeSet<GroupId>>;
 
 impl Core {
-    pub(crate) fn journal_commits(&mut self) {
+    /// Queues a group record for each group whose commit index has advanced since the last call.
+    pub(crate) fn journal_commits/*>persist_commit_indexes*/(&mut self) {
         // On a full disk these records would use up the journal's headroom.
         if self.disk.is_full() || self.disk.is_stopping() || self.journal.has_carried() {
             return;
@@ -32,7 +34,8 @@ impl Core {
                 continue;
             }
 
-            // Two histories that differ only in their elections are no reason to wait for a person.
+            // Skip opening entries. Two histories that differ only in their elections should not
+            // need an operator.
             let committed = state.tail.range(..state.place(state.committed.next()));
             let last = committed
                 .map(|t| &t.entry)
@@ -46,7 +49,8 @@ impl Core {
         }
     }
 
-    /// Starts to track which groups have moved their commit index. At first all groups count.
+    /// Starts to track which groups have advanced their commit index. Initially all groups count as
+    /// advanced.
     pub(crate) fn track_commits(&mut self) {
         self.moved_commits
             .get_or_insert_with(|| self.groups.keys().copied().collect_tree());

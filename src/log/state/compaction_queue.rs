@@ -6,35 +6,38 @@ use corelog_base::{GroupId, Offset, TimestampMs};
 
 use crate::scheduler::DiskJob;
 
-/// More groups than this ask again later.
+/// The maximum number of queued requests. Further groups repeat their request later.
 const WAITING_MAX: usize = 1_024;
 
-/// A group that asks for a pass.
-pub(crate) struct Request {
+/// A request for one pass of compaction over a group.
+pub(crate) struct Request/*>CompactionRequest*/ {
     pub group: GroupId,
-    /// The time that counts.
+    /// The time against which the ages of records are measured.
     pub now: TimestampMs,
-    /// Open transactions may begin here.
-    pub upto: Offset,
-    /// The pass's share of the disk. It counts in the backlog while the pass waits.
+    /// The offset from which records may belong to open transactions.
+    pub upto/*>stable_end*/: Offset,
+    /// The scheduler job that paces the pass. It counts in the backlog while the pass waits.
     pub job: DiskJob,
 }
 
-/// At most one pass runs at a time on a core, because there is memory for one table of keys.
+/// The groups that wait for compaction. One pass runs at a time per core, because there is memory
+/// for one key table.
 #[derive(Default)]
 pub(crate) struct CompactionQueue {
     waiting: VecDeque<Request>,
+    /// The group that is being compacted.
     running: Option<GroupId>,
 }
 
 impl CompactionQueue {
-    /// True if the queue was idle: the caller starts the task that works through it.
+    /// Queues a request, unless it is a duplicate or the queue is full. Returns true if the queue
+    /// was idle, so that the caller must start the compaction task.
     #[must_use]
     pub(crate) fn push(&mut self, request: Request) -> bool {
         let mut waiting = self.waiting.iter().map(|waiting| waiting.group);
-        // A group that has its pass now asks again when it is due again.
-        let is_known = self.running == Some(request.group) || waiting.any(|g| g == request.group);
-        if is_known || self.waiting.len() >= WAITING_MAX {
+        // A group that is being compacted repeats its request when it is due again.
+        let is_duplicate = self.running == Some(request.group) || waiting.any(|g| g == request.group);
+        if is_duplicate || self.waiting.len() >= WAITING_MAX {
             return false;
         }
         let was_idle = self.running.is_none() && self.waiting.is_empty();
@@ -42,15 +45,15 @@ impl CompactionQueue {
         was_idle
     }
 
-    /// Ends the running pass, and gives the next one.
-    pub(crate) fn next(&mut self) -> Option<Request> {
+    /// Ends the running pass, and returns the next request, which then counts as running.
+    pub(crate) fn next/*>start_next*/(&mut self) -> Option<Request> {
         let next = self.waiting.pop_front();
         self.running = next.as_ref().map(|request| request.group);
         next
     }
 
-    /// The group was removed. A new group with its id asks for itself.
-    pub(crate) fn forget(&mut self, group: GroupId) {
+    /// Drops the request of a removed group, so that a new group with its id doesn't inherit it.
+    pub(crate) fn forget/*>cancel*/(&mut self, group: GroupId) {
         self.waiting.retain(|waiting| waiting.group != group);
     }
 }

@@ -1,7 +1,7 @@
 //! A core's state, and the accounting of its memory.
 //!
-//! Reached through `Shared::with`, one closure at a time. The tasks take owned plans from here,
-//! do I/O, and come back to apply; a group that was removed meanwhile is simply not found.
+//! Tasks access it through `Shared::with`, one closure at a time. They take an owned plan, do their
+//! I/O, and come back to apply the result. A group that was removed meanwhile is then not found.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -23,41 +23,48 @@ use crate::segment::map::SegmentMap;
 use crate::segment::positions::BatchPositions;
 use crate::{CoreStats, Error, Event, Kind, Options, Position};
 
-/// What this core's entries take in memory.
+/// The memory use of one core's entries, and the back-pressure that results from it.
 #[derive(Default)]
-pub(super) struct Memory {
+pub(super) struct Memory/*>EntryMemory*/ {
+    /// The memory of the entries that are not settled.
     pub(super) unsettled_bytes: u64,
+    /// The memory of the settled entries in the tail cache.
     pub(super) cached_bytes: u64,
-    /// Settled entries in the order in which they may be dropped.
+    /// The last index of each settle cycle, in the order in which the entries are evicted.
     evictable: VecDeque<(GroupId, LogIndex)>,
-    pub(super) pressure: bool,
-    /// The most that was refused since this began.
+    /// The broker was last notified that appends must wait for memory.
+    pub(super) pressure/*>has_pressure*/: bool,
+    /// The size of the largest append that was refused since the pressure began.
     pub(super) refused_bytes: u64,
-    /// Since when that has not fitted, whenever somebody looked.
+    /// The time since which every check has found too little memory for the refused append.
     pub(super) starved_since: Option<Monotonic>,
 }
 
+/// All in-memory state of one core's log: its groups, journal, caches and queues of work.
 pub(crate) struct Core {
     pub options: Options,
+    /// The version of the assignment of journals to cores, which is written with each entry.
     pub(super) placement_epoch: u32,
-    pub block: u32,
+    /// The alignment of direct writes.
+    pub block/*>block_bytes*/: u32,
     pub groups: Slots<Group>,
     pub journal: Journal,
     pub(super) memory: Memory,
     pub disk: Disk,
-    pub(super) claims: Claims,
+    pub(super) claims/*>shared_disk*/: Claims,
+    /// The events that the broker has not collected yet.
     pub(super) events: Vec<Event>,
-    pub(super) moved_commits: MovedCommits,
+    pub(super) moved_commits/*>advanced_commits*/: MovedCommits,
     pub(super) settle_queue: SettleQueue,
-    /// Groups whose files a task works on, and who waits for them.
-    pub(super) busy: IdMap<GroupId, HeldGroup>,
+    /// The groups on whose files a task is working, each with the tasks that wait for it.
+    pub(super) busy/*>held_groups*/: IdMap<GroupId, HeldGroup>,
     pub bulk: BulkQueue,
     pub cache: Cache,
     pub compaction: CompactionQueue,
-    pub folder_deletions: FolderDeletionLimits,
+    pub folder_deletions/*>dir_deletions*/: FolderDeletionLimits,
     pub positions: BatchPositions,
-    /// Topics of which a log was set aside, until the broker has heard of it.
-    pub(super) kept: BTreeSet<TopicId>,
+    /// The topics of which a log was set aside, until the broker collects them.
+    pub(super) kept/*>kept_topics*/: BTreeSet<TopicId>,
     pub buffers: Buffers,
     pub stats: CoreStats,
     pub flushes: FlushTimes,
@@ -65,22 +72,22 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Without any group yet.
+    /// Creates the state of a core without any group.
     pub(crate) fn new(
         options: Options,
         placement_epoch: u32,
-        claims: Claims,
+        shared_disk: Claims,
         journal: Journal,
-        block: u32,
+        block_bytes: u32,
     ) -> Self {
         Self {
             placement_epoch,
-            block,
+            block: block_bytes,
             groups: Slots::default(),
             journal,
             memory: Memory::default(),
             disk: Disk::default(),
-            claims,
+            claims: shared_disk,
             events: Vec::new(),
             moved_commits: None,
             folder_deletions: FolderDeletionLimits::new(options.segment_files_max),
@@ -99,12 +106,13 @@ impl Core {
         }
     }
 
+    /// Returns a group, or `NoSuchGroup` if it is unknown, removed or being replaced.
     pub(crate) fn group(&self, group: GroupId) -> Result<&Group, Error> {
         let state = self.groups.get(&group).filter(|g| !g.is_removed());
         state.ok_or_else(|| Error::new(Kind::NoSuchGroup, "find group").group(group))
     }
 
-    /// Gives the files back: another log may open them.
+    /// Closes all journal and segment files, so that another log may open them.
     pub(crate) fn close_files(&mut self) {
         self.journal.close_files();
         self.cache = Cache::new(
@@ -113,19 +121,19 @@ impl Core {
         );
     }
 
-    /// True if the settler has something to do by it.
+    /// Advances a group's commit index. Returns true if the settler should be woken.
     pub(crate) fn commit(&mut self, key: Key, index: LogIndex) -> bool {
         let Some((group, state)) = self.groups.find_mut(key) else {
             return false;
         };
         state.commit(group, index);
         let is_due = state.is_due_to_settle(group, self.options.settle_bytes);
-        // A group that waits in the queue for its turn needs no second look.
+        // A group that is already queued needs no wake-up, unless bulk writes wait for its cycle.
         let needs_settler = is_due && (!state.is_queued || state.is_bulk_blocked());
-        if let Some(moved) = &mut self.moved_commits
+        if let Some(advanced) = &mut self.moved_commits
             && !std::mem::replace(&mut state.journaled.has_commit_moved, true)
         {
-            moved.insert(group);
+            advanced.insert(group);
         }
         if needs_settler && self.ask_unless_held(group) {
             return true;
@@ -133,16 +141,18 @@ impl Core {
         self.is_to_look()
     }
 
-    pub(crate) fn settled(&mut self, group: GroupId, settled: Position) {
+    /// Records that a group is settled through this position, moves the entries to the tail cache,
+    /// and emits the event.
+    pub(crate) fn settled/*>mark_settled*/(&mut self, group: GroupId, settled: Position) {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
         if settled.index == state.settled.index {
             return;
         }
-        let memory = state.settle(group, settled);
-        self.memory.unsettled_bytes -= memory;
-        self.memory.cached_bytes += memory;
+        let memory_bytes = state.settle(group, settled);
+        self.memory.unsettled_bytes -= memory_bytes;
+        self.memory.cached_bytes += memory_bytes;
         self.memory.evictable.push_back((group, settled.index));
         self.events.push(Event::Settled {
             group,
@@ -152,60 +162,60 @@ impl Core {
         self.check_pressure();
     }
 
-    /// Drops the longest settled entries until the cache is within its budget.
-    pub(crate) fn evict(&mut self) {
+    /// Evicts the entries that were settled earliest, until the tail cache is within its budget.
+    pub(crate) fn evict/*>evict_over_budget*/(&mut self) {
         while self.memory.cached_bytes > self.options.tail_cache_bytes_max {
-            let Some((group, upto)) = self.memory.evictable.pop_front() else {
+            let Some((group, through)) = self.memory.evictable.pop_front() else {
                 return;
             };
-            self.evict_group(group, upto);
+            self.evict_group(group, through);
         }
     }
 
-    /// Takes a group out; its memory goes back.
-    pub(crate) fn remove(&mut self, group: GroupId) -> Option<Group> {
+    /// Removes a group from memory, and returns its bytes to the budgets.
+    pub(crate) fn remove/*>remove_group*/(&mut self, group: GroupId) -> Option<Group> {
         let state = self.groups.remove(&group)?;
         self.positions.forget();
         self.give_back(&state);
         Some(state)
     }
 
-    /// The memory of a group that was taken out.
-    pub(crate) fn give_back(&mut self, state: &Group) {
-        let all: u64 = state.tail.iter().map(|t| memory_of(&t.entry)).sum();
+    /// Returns the memory of a removed or replaced group to the budgets.
+    pub(crate) fn give_back/*>release_group_memory*/(&mut self, state: &Group) {
+        let total_bytes: u64 = state.tail.iter().map(|t| memory_of(&t.entry)).sum();
         self.memory.unsettled_bytes -= state.unsettled_bytes;
-        self.memory.cached_bytes -= all - state.unsettled_bytes;
+        self.memory.cached_bytes -= total_bytes - state.unsettled_bytes;
         self.check_pressure();
     }
 
-    /// Whether a group still has the segment of this map.
-    pub(crate) fn has(&self, map: &SegmentMap) -> bool {
+    /// Returns whether the segment that `map` describes is still part of its group.
+    pub(crate) fn has/*>has_segment_of*/(&self, map: &SegmentMap) -> bool {
         let state = self.groups.get(&map.group);
         let meta = state.and_then(|state| state.segments.find(map.base_offset));
         meta.is_some_and(|meta| meta.is_of(map))
     }
 
-    /// Adds a group that a start has found. Its entries count against the budget.
+    /// Adds a group that recovery has restored. Its entries count against the budget.
     pub(crate) fn insert_restored(&mut self, group: GroupId, state: Group) {
         self.memory.unsettled_bytes += state.unsettled_bytes;
         self.groups.insert(group, state);
     }
 
-    /// Memory of all entries that are not settled, in bytes.
+    /// Returns the memory of all entries that are not settled.
     pub(crate) fn unsettled_bytes(&self) -> u64 {
         self.memory.unsettled_bytes
     }
 
-    /// Unsettled entries with so much memory were dropped.
+    /// Returns the memory of dropped unsettled entries to the budget.
     pub(crate) fn free_unsettled(&mut self, bytes: u64) {
         self.memory.unsettled_bytes -= bytes;
         self.check_pressure();
     }
 
-    /// Drops a group's settled entries up to `upto` (inclusive) from memory.
-    pub(crate) fn evict_group(&mut self, group: GroupId, upto: LogIndex) {
+    /// Evicts a group's settled entries from memory, up to and including the index `through`.
+    pub(crate) fn evict_group(&mut self, group: GroupId, through: LogIndex) {
         if let Some(state) = self.groups.get_mut(&group) {
-            self.memory.cached_bytes -= state.evict(upto);
+            self.memory.cached_bytes -= state.evict(through);
         }
     }
 }

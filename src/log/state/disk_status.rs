@@ -1,6 +1,6 @@
-//! What a core knows of its disk: whether it has failed, and how much space is free.
+//! A core's view of its disk: whether it has failed, and how much space is free.
 //!
-//! All cores of a node share the free space, so each tells the others how much it is going to need.
+//! All cores of a node share the free space, so each publishes how much it is going to need.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -15,57 +15,64 @@ use crate::codec::count;
 use crate::scheduler::DiskBudget;
 use crate::{Durability, Event};
 
-/// With less than this above what is needed, the monitor looks more often.
-const NEAR_BYTES: u64 = 2 << 30;
-/// At least so much is appended between two looks that appends cause.
-const STEP_BYTES_MIN: u64 = 128 << 10;
+/// The free space above the reserve and the claims below which the monitor checks more often.
+const NEAR_BYTES/*>NARROW_MARGIN_BYTES*/: u64 = 2 << 30;
+/// The minimum of appended bytes that triggers an early check of the free space.
+const STEP_BYTES_MIN/*>RECHECK_BYTES_MIN*/: u64 = 128 << 10;
 
-/// Less than one of so many parts of the file system is free: room is short.
-const SHORT_SHARE: u64 = 5;
+/// Space is short when less than the file system's size divided by this is free.
+const SHORT_SHARE/*>SHORT_SPACE_DIVISOR*/: u64 = 5;
 
-/// How full a disk is. Each step takes less than the one before.
+/// The degree to which a disk is full. Each level accepts fewer kinds of writes than the one
+/// before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Fill {
+pub enum Fill/*>DiskFill*/ {
+    /// All writes are accepted.
     #[default]
     Free,
-    /// Only the reserve is left: no new records.
+    /// New records are refused, because only the reserve is left.
     Reserve,
-    /// Less than half of the reserve is left: no markers and no catch-up either.
+    /// Transaction markers and catch-up are refused too, because less than half of the reserve is
+    /// left.
     Low,
-    /// A write was refused for lack of space. Only a write that succeeds ends this, because under a quota or on a thin
-    /// volume the free space says nothing.
+    /// A write has failed for lack of space. Only a successful write ends this, because the
+    /// reported free space is meaningless under a quota or on a thin volume.
     Exhausted,
 }
 
+/// The free space of a core's disk, and whether the log is fenced or closing.
 #[derive(Default)]
-pub(crate) struct Disk {
-    /// Why nothing is written any more.
-    pub(super) fenced: Option<String>,
-    /// The log was closed without what still waited for space. None of that was acknowledged.
+pub(crate) struct Disk/*>DiskStatus*/ {
+    /// The failure after which nothing is written any more, if there was one.
+    pub(super) fenced/*>fence_reason*/: Option<String>,
+    /// The log was closed without the entries that waited for space. None of them was acknowledged.
     pub(super) abandoned: bool,
     fill: Fill,
-    /// None before the first look.
+    /// The estimated free space. None before the first check.
     estimate: Option<Estimate>,
-    /// Little of the file system is free: what is only kept for others goes sooner.
-    pub(super) short: bool,
-    /// Settling stopped for lack of space; the monitor says when to go on.
+    /// Little of the file system is free, so data that are only retained for others are deleted
+    /// sooner.
+    pub(super) short/*>is_short_of_space*/: bool,
+    /// Settling has stopped for lack of space, until the monitor resumes it.
     pub(super) settle_stalled: bool,
+    /// The log is closing, and refuses appends.
     pub(super) closing: bool,
-    /// At the last look.
+    /// The size and free space of the file system at the last check.
     pub(super) space: Option<Space>,
 }
 
-/// The free space between two looks. A fast disk takes more than its reserve in that time.
+/// The estimated free space between two checks. A fast disk can write more than its reserve in that
+/// time.
 #[derive(Clone, Copy)]
-struct Estimate {
-    /// What is left once all that was accepted is in segments.
+struct Estimate/*>FreeSpaceEstimate*/ {
+    /// The space that remains once all accepted entries are in segments.
     unclaimed_bytes: u64,
-    /// With less than this, the monitor looks again at once.
-    look_below_bytes: u64,
+    /// The unclaimed space below which the monitor checks again at once.
+    look_below_bytes/*>recheck_below_bytes*/: u64,
 }
 
 impl Disk {
-    /// A write or a flush has failed. Nothing is written until a restart.
+    /// Returns whether a write or flush has failed, so that nothing is written until a restart.
     pub(crate) fn is_fenced(&self) -> bool {
         self.fenced.is_some()
     }
@@ -74,38 +81,44 @@ impl Disk {
         self.closing
     }
 
-    /// The log is closing or fenced: background work ends.
+    /// Returns whether the log is closing or fenced, so that background work must end.
     pub(crate) fn is_stopping(&self) -> bool {
         self.closing || self.is_fenced()
     }
 
+    /// Returns whether new records are refused for lack of space.
     pub(crate) fn is_full(&self) -> bool {
         self.fill > Fill::Free
     }
 
+    /// Returns whether a write has failed for lack of space, and no probe has succeeded since.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.fill == Fill::Exhausted
     }
 
-    pub(crate) fn is_short(&self) -> bool {
+    /// Returns whether less than a fifth of the file system is free.
+    pub(crate) fn is_short/*>is_short_of_space*/(&self) -> bool {
         self.short
     }
 
+    /// Returns whether settling has stopped for lack of space.
     pub(crate) fn is_settle_stalled(&self) -> bool {
         self.settle_stalled
     }
 
-    /// The disk has taken a probe. The next look goes by the free space again.
-    pub(crate) fn note_probed(&mut self) {
+    /// Ends [`Fill::Exhausted`] after a test write has succeeded. The next check relies on the free
+    /// space again.
+    pub(crate) fn note_probed/*>record_successful_probe*/(&mut self) {
         self.fill = self.fill.min(Fill::Low);
     }
 
-    pub(crate) fn note_space(&mut self, space: Space) {
+    /// Stores a measurement of the file system, and derives whether space is short.
+    pub(crate) fn note_space/*>record_space*/(&mut self, space: Space) {
         self.space = Some(space);
         self.short = space.free_bytes < space.total_bytes / SHORT_SHARE;
     }
 
-    /// Appends are refused from now on.
+    /// Marks the log as closing, so that appends are refused.
     pub(crate) fn begin_close(&mut self) {
         self.closing = true;
     }
@@ -128,72 +141,77 @@ impl Disk {
     }
 }
 
-/// What each core has accepted and not settled: it will need room in segments, whichever core is
-/// the first to write them. Logs of several cores have only this in common, and the disk's load and budget.
+/// One core's handle to all that the logs of a node share: claims on disk space, the disk's load,
+/// and its budget.
 #[derive(Clone, Debug)]
-pub(crate) struct Claims {
-    all: Arc<[AtomicU64]>,
-    /// A trim needs all that is free: see `settle/trim.rs`.
+pub(crate) struct Claims/*>SharedDiskState*/ {
+    /// The unsettled bytes of each core, for which segments will need space.
+    all/*>claimed_bytes*/: Arc<[AtomicU64]>,
+    /// A deletion of segments has claimed all free space. See `settle/trim.rs`.
     is_trimming: Arc<AtomicBool>,
-    core: usize,
+    core/*>core_index*/: usize,
     pub(super) loads: Loads,
     pub(super) budget: Arc<DiskBudget>,
 }
 
 impl Claims {
-    /// One for each core.
-    pub(crate) fn of(cores: usize) -> Vec<Self> {
-        let all: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
+    /// Creates the shared state, and returns one handle per core.
+    pub(crate) fn of/*>for_cores*/(cores: usize) -> Vec<Self> {
+        let claimed_bytes: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
         let is_trimming = Arc::default();
         let budget = Arc::default();
-        let claims = (0..).zip(Loads::of(cores)).map(|(core, loads)| Self {
-            all: Arc::clone(&all),
+        let handles = (0..).zip(Loads::of(cores)).map(|(core, loads)| Self {
+            all: Arc::clone(&claimed_bytes),
             is_trimming: Arc::clone(&is_trimming),
             core,
             loads,
             budget: Arc::clone(&budget),
         });
-        claims.collect()
+        handles.collect()
     }
 
-    pub(crate) fn cores(&self) -> u64 {
+    pub(crate) fn cores/*>core_count*/(&self) -> u64 {
         count(self.all.len())
     }
 
-    /// Says what this core needs, and returns what all of them need.
-    fn tell(&self, bytes: u64) -> u64 {
-        if let Some(own) = self.all.get(self.core) {
-            own.store(bytes, Ordering::Relaxed);
+    /// Publishes the disk space that this core needs, and returns the total of all cores.
+    fn tell/*>publish_claim*/(&self, bytes: u64) -> u64 {
+        if let Some(local_claim) = self.all.get(self.core) {
+            local_claim.store(bytes, Ordering::Relaxed);
         }
-        self.all.iter().map(|c| c.load(Ordering::Relaxed)).sum()
+        self.all.iter().map(|claim| claim.load(Ordering::Relaxed)).sum()
     }
 }
 
-/// What a look at the disk has changed.
+/// The margin between the free space and the point at which appends are refused.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Distance {
-    Far,
-    Near,
+pub(crate) enum Distance/*>SpaceMargin*/ {
+    /// At least [`NEAR_BYTES`] remain.
+    Far/*>Ample*/,
+    /// So little remains that the monitor checks more often.
+    Near/*>Narrow*/,
 }
 
 impl Core {
-    /// Draws the conclusions from the free space: whether appends are taken, and what the journal
-    /// may take. `again` takes up work that stopped for lack of space.
-    pub(crate) fn look_at(&mut self, free_bytes: u64, again: bool) -> Distance {
-        let claimed = self.claims.tell(self.memory.unsettled_bytes);
-        let above = self.judge_space(free_bytes, claimed);
-        self.journal.set_room(above / self.claims.cores());
-        if again && std::mem::take(&mut self.disk.settle_stalled) {
+    /// Applies a measurement of the free space: decides whether appends are accepted, and how much
+    /// the journal may grow. With `retries_stalled_work`, resumes settling that stopped for lack of
+    /// space.
+    pub(crate) fn look_at/*>apply_free_space*/(&mut self, free_bytes: u64, retries_stalled_work: bool) -> Distance {
+        let claimed_bytes = self.claims.tell(self.memory.unsettled_bytes);
+        let spare_bytes = self.judge_space(free_bytes, claimed_bytes);
+        self.journal.set_room(spare_bytes / self.claims.cores());
+        if retries_stalled_work && std::mem::take(&mut self.disk.settle_stalled) {
             self.ask_large();
         }
-        if above < NEAR_BYTES {
+        if spare_bytes < NEAR_BYTES {
             Distance::Near
         } else {
             Distance::Far
         }
     }
 
-    /// Counts what was appended against the free space. True if the monitor should look again.
+    /// Deducts appended bytes from the estimated free space. Returns true if the monitor should
+    /// measure again.
     pub(crate) fn claim_space(&mut self, bytes: u64) -> bool {
         let Some(estimate) = &mut self.disk.estimate else {
             return false;
@@ -201,105 +219,115 @@ impl Core {
         estimate.unclaimed_bytes = estimate.unclaimed_bytes.saturating_sub(bytes);
         let is_due = estimate.unclaimed_bytes < estimate.look_below_bytes;
         if is_due {
-            let claimed = self.claims.tell(self.memory.unsettled_bytes);
-            let free_bytes = estimate.unclaimed_bytes + claimed;
-            self.judge_space(free_bytes, claimed);
+            let claimed_bytes = self.claims.tell(self.memory.unsettled_bytes);
+            let free_bytes = estimate.unclaimed_bytes + claimed_bytes;
+            self.judge_space(free_bytes, claimed_bytes);
         }
         is_due
     }
 
-    /// Decides whether appends are taken. Gives what is free above the reserve and the claims.
-    fn judge_space(&mut self, free_bytes: u64, claimed: u64) -> u64 {
-        let needed = self.options.disk_reserve_bytes + claimed;
+    /// Updates the disk's fill level and the estimate. Returns the free space above the reserve and
+    /// the claims.
+    fn judge_space/*>update_disk_fill*/(&mut self, free_bytes: u64, claimed_bytes: u64) -> u64 {
+        let needed_bytes = self.options.disk_reserve_bytes + claimed_bytes;
         let was_full = self.disk.is_full();
         self.disk.fill = match self.disk.fill {
             Fill::Exhausted => Fill::Exhausted,
-            _ if free_bytes >= needed => Fill::Free,
-            _ if free_bytes >= needed - self.options.disk_reserve_bytes / 2 => Fill::Reserve,
+            _ if free_bytes >= needed_bytes => Fill::Free,
+            _ if free_bytes >= needed_bytes - self.options.disk_reserve_bytes / 2 => Fill::Reserve,
             _ => Fill::Low,
         };
-        let above = if self.disk.is_full() {
+        let spare_bytes = if self.disk.is_full() {
             0
         } else {
-            free_bytes - needed
+            free_bytes - needed_bytes
         };
-        // Another program may take all above the reserve at any time.
-        let step = (self.options.disk_reserve_bytes / 4 / self.claims.cores()).max(STEP_BYTES_MIN);
-        let unclaimed_bytes = free_bytes.saturating_sub(claimed);
+        // Another program may use all space above the reserve at any time. So measure again before
+        // the cores together have appended a quarter of the reserve.
+        let recheck_step_bytes = (self.options.disk_reserve_bytes / 4 / self.claims.cores()).max(STEP_BYTES_MIN);
+        let unclaimed_bytes = free_bytes.saturating_sub(claimed_bytes);
         self.disk.estimate = Some(Estimate {
             unclaimed_bytes,
-            look_below_bytes: unclaimed_bytes.saturating_sub(step),
+            look_below_bytes: unclaimed_bytes.saturating_sub(recheck_step_bytes),
         });
         if was_full != self.disk.is_full() {
             let dir = self.options.dir.display();
             if self.disk.is_full() {
                 tracing::error!(
-                    "{dir}: {free_bytes} bytes free, {needed} needed: appends are refused"
+                    "{dir}: {free_bytes} bytes free, {needed_bytes} needed: appends are refused"
                 );
             } else {
                 tracing::info!("{dir}: {free_bytes} bytes free: appends are taken again");
             }
         }
-        above
+        spare_bytes
     }
 
-    /// A write was refused for lack of space. Appends are refused until the disk takes a probe.
-    pub(crate) fn note_full(&mut self, what: &str, error: &dyn Display) {
+    /// Records that a write has failed for lack of space. Appends are refused until a probe
+    /// succeeds.
+    pub(crate) fn note_full/*>record_out_of_space*/(&mut self, operation: &str, error: &dyn Display) {
         if !self.disk.is_full() {
             let dir = self.options.dir.display();
-            tracing::error!("{dir}: {what}: {error}: appends are refused");
+            tracing::error!("{dir}: {operation}: {error}: appends are refused");
         }
         self.disk.fill = Fill::Exhausted;
         self.journal.make_short();
     }
 
-    /// From now on no core takes up work that has stopped for lack of space. False if another trim has asked for that.
+    /// Reserves all free space for one deletion of segments, so that no core resumes stalled work.
+    /// Returns false if another deletion has reserved it.
     pub(crate) fn claim_all_space(&self) -> bool {
         !self.claims.is_trimming.swap(true, Ordering::Relaxed)
     }
 
+    /// Ends the reservation of [`Core::claim_all_space`].
     pub(crate) fn release_all_space(&self) {
         self.claims.is_trimming.store(false, Ordering::Relaxed);
     }
 
+    /// Returns whether a deletion of segments on any core has reserved all free space.
     pub(crate) fn is_all_space_claimed(&self) -> bool {
         self.claims.is_trimming.load(Ordering::Relaxed)
     }
 
-    /// A log that closes gives up what still waits for space. All frames that were written are flushed.
-    pub(crate) fn abandon(&mut self) {
-        let why = "closed while the journal had no room".to_owned();
+    /// Fences a closing log, and discards the entries that still wait for space. The caller has
+    /// flushed all written frames.
+    pub(crate) fn abandon/*>abandon_unwritten*/(&mut self) {
+        let reason = "closed while the journal had no space".to_owned();
         let flushed_through = self.journal.flushed_through();
         let loses_acknowledged = self.groups.values().any(|group| {
-            let waits = |t: &TailEntry| t.sequence == UNFRAMED || t.sequence > flushed_through;
-            group.config.durability == Durability::Memory && group.tail.back().is_some_and(waits)
+            let is_unflushed = |t: &TailEntry| t.sequence == UNFRAMED || t.sequence > flushed_through;
+            group.config.durability == Durability::Memory && group.tail.back().is_some_and(is_unflushed)
         });
         if !loses_acknowledged && !self.disk.is_fenced() {
-            // Nothing has failed, so the fence goes up without its event and its ERROR line.
-            (self.disk.fenced, self.disk.abandoned) = (Some(why.clone()), true);
+            // No acknowledged entry is lost, so set the fence without its event and its ERROR line.
+                        self.disk.fenced = Some(reason.clone());
+                        self.disk.abandoned = true;
             self.stats.fenced = true;
         }
-        self.fence(why);
+        self.fence(reason);
     }
 
-    /// Appends are refused, or soon will be.
-    pub(crate) fn is_tight(&self, free_bytes: u64) -> bool {
-        let needed = 2 * self.options.disk_reserve_bytes + self.memory.unsettled_bytes;
-        self.disk.is_full() || free_bytes < needed
+    /// Returns whether appends are refused, or less than twice the reserve is free beyond the
+    /// unsettled bytes.
+    pub(crate) fn is_tight/*>is_nearly_full*/(&self, free_bytes: u64) -> bool {
+        let needed_bytes = 2 * self.options.disk_reserve_bytes + self.memory.unsettled_bytes;
+        self.disk.is_full() || free_bytes < needed_bytes
     }
 
-    /// A write or flush failed: nothing is written any more.
-    pub(crate) fn fence(&mut self, why: String) {
+    /// Stops all writes after a failed write or flush, and discards the queued items. Only the
+    /// first failure is reported.
+    pub(crate) fn fence(&mut self, reason: String) {
         if !self.disk.is_fenced() {
-            tracing::error!(core = %self.journal.id().0, "the log is fenced: {why}");
-            self.events.push(Event::Fenced { why: why.clone() });
-            self.disk.fenced = Some(why);
+            tracing::error!(core = %self.journal.id().0, "the log is fenced: {reason}");
+            self.events.push(Event::Fenced { why: reason.clone() });
+            self.disk.fenced = Some(reason);
             self.stats.fenced = true;
         }
         self.journal.drop_waiting();
     }
 
-    /// How much more may be appended before the disk is [`Fill::Low`].
+    /// Returns how many more bytes may be appended before the disk is [`Fill::Low`].
     pub(crate) fn bytes_until_low(&self) -> u64 {
         match self.disk.estimate {
             _ if self.disk.fill >= Fill::Low => 0,
@@ -310,21 +338,21 @@ impl Core {
         }
     }
 
-    /// A disk that has refused a write must take as much as a new journal file needs. None if it has refused nothing, or
-    /// if its free space shows that it is still full.
+    /// Returns the size of the test write for an exhausted disk, which is that of a new journal
+    /// file. Returns None if the disk is not exhausted, or is evidently still full.
     pub(crate) fn probe_bytes(&self, space: Space) -> Option<u64> {
         let bytes = self.journal.first_bytes();
         let seems_free = space.free_bytes >= self.options.disk_reserve_bytes.min(2 * bytes);
         (self.disk.is_exhausted() && seems_free).then_some(bytes)
     }
 
-    /// Why the journal cannot go on, if it cannot.
-    pub(crate) fn waits_for(&self, free_bytes: u64) -> Option<String> {
+    /// Describes what the journal waits for, or returns None if it is not blocked.
+    pub(crate) fn waits_for/*>journal_blocked_reason*/(&self, free_bytes: u64) -> Option<String> {
         if !self.journal.is_blocked() {
             return None;
         }
-        let short = self.disk.is_full() || self.journal.is_short();
-        Some(if short {
+        let lacks_space = self.disk.is_full() || self.journal.is_short();
+        Some(if lacks_space {
             format!("space on the disk: {free_bytes} bytes are free")
         } else {
             "older records to be written to segments".into()

@@ -1,63 +1,65 @@
-//! How long the journal's flushes take.
+//! Measures the duration of the journal's flushes.
 
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-/// So many are kept until they are taken. The fastest disks flush about as often in a second.
-const ENDED_MAX: usize = 1 << 16;
-/// So many are enough for one percentile.
+/// The maximum number of durations kept between two collections. The fastest disks flush about this
+/// often per second.
+const ENDED_MAX/*>DURATIONS_MAX*/: usize = 1 << 16;
+/// The maximum number of samples per load interval, which is enough for one percentile.
 const RECENT_MAX: usize = 1 << 10;
 
-/// The flushes of one core's journal.
+/// The timings of the flushes of one core's journal.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FlushTimes {
-    /// Of those that have ended since they were last taken, each with its write.
-    pub ended: Vec<Duration>,
-    /// When the one began that has not ended yet.
-    pub running: Option<Monotonic>,
+    /// The duration of each flush since the last collection, including its write.
+    pub ended/*>durations*/: Vec<Duration>,
+    /// The start of the flush in progress, if there is one.
+    pub running/*>running_since*/: Option<Monotonic>,
 }
 
 impl FlushTimes {
-    /// Gives how long the flush has taken, if one was running.
-    pub(crate) fn end(&mut self, now: Monotonic) -> Option<Duration> {
-        let took = now.since(self.running.take()?);
+    /// Records the end of the flush in progress, if there is one, and returns its duration.
+    pub(crate) fn end/*>finish_flush*/(&mut self, now: Monotonic) -> Option<Duration> {
+        let duration = now.since(self.running.take()?);
         if self.ended.len() < ENDED_MAX {
-            self.ended.push(took);
+            self.ended.push(duration);
         }
-        Some(took)
+        Some(duration)
     }
 
+    /// Returns the timings so far, and clears the durations.
     pub(crate) fn take(&mut self) -> Self {
-        let room = Vec::with_capacity(self.ended.len());
+        let empty = Vec::with_capacity(self.ended.len());
         Self {
-            ended: std::mem::replace(&mut self.ended, room),
+            ended: std::mem::replace(&mut self.ended, empty),
             running: self.running,
         }
     }
 }
 
-/// The flushes of the current interval of the disk's load.
+/// The durations of the flushes in the current interval of load measurement.
 #[derive(Default)]
 pub(crate) struct RecentFlushes(Vec<Duration>);
 
 impl RecentFlushes {
-    pub(crate) fn push(&mut self, took: Duration) {
+    pub(crate) fn push(&mut self, duration: Duration) {
         if self.0.len() < RECENT_MAX {
-            self.0.push(took);
+            self.0.push(duration);
         }
     }
 
-    /// Ends the interval, and gives the time that nine of ten flushes have kept. If none has ended, that is the age of the
-    /// running one, or zero.
-    pub(crate) fn take_slow(&mut self, running: Option<Monotonic>, now: Monotonic) -> Duration {
-        let at = self.0.len() * 9 / 10;
-        let slow = if self.0.is_empty() {
-            running.map_or(Duration::ZERO, |began| now.since(began))
+    /// Ends the interval, and returns the 90th percentile of its flush times. If no flush has
+    /// completed, returns the age of the one in progress, or zero.
+    pub(crate) fn take_slow/*>take_p90*/(&mut self, running_since: Option<Monotonic>, now: Monotonic) -> Duration {
+        let rank = self.0.len() * 9 / 10;
+        let p90 = if self.0.is_empty() {
+            running_since.map_or(Duration::ZERO, |began| now.since(began))
         } else {
-            *self.0.select_nth_unstable(at).1
+            *self.0.select_nth_unstable(rank).1
         };
         self.0.clear();
-        slow
+        p90
     }
 }

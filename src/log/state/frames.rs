@@ -13,17 +13,21 @@ use crate::journal::intake::{Item, Waiting};
 use crate::journal::state::{Frame, Journal};
 use crate::{Durability, Event};
 
-/// How an item comes to its frame, which decides how much of the journal it may use.
+/// The path by which an item reaches its frame, which decides how much journal space it may use.
 #[derive(Clone, Copy)]
-pub(super) enum Lane {
+pub(super) enum Lane/*>ItemSource*/ {
+    /// An ordinary append, which must leave the headroom free.
     Backlog,
+    /// An item from the queue of carried items, which may use all space.
     Carried,
-    /// See `overtaking.rs`.
+    /// An item that overtakes the backlog on a full disk, and may use part of the headroom. See
+    /// `overtaking.rs`.
     Overtaking(Purpose),
 }
 
 impl Lane {
-    fn has_room(self, journal: &mut Journal, bytes: u64) -> bool {
+    /// Returns whether the journal has space for an item of `bytes` from this source.
+    fn has_room/*>has_space*/(self, journal: &mut Journal, bytes: u64) -> bool {
         match self {
             Self::Backlog => journal.has_room(bytes),
             Self::Carried => true,
@@ -33,27 +37,32 @@ impl Lane {
 }
 
 impl Core {
-    /// Answered when everything that waits now is flushed. None if nothing is flushed any more.
-    pub(crate) fn barrier(&mut self) -> Option<Receiver<()>> {
+    /// Returns a receiver that is notified once all currently queued items are flushed. Returns
+    /// None if the log is fenced or closed.
+    pub(crate) fn barrier/*>flush_barrier*/(&mut self) -> Option<Receiver<()>> {
         self.barrier_of(Item::Barrier)
     }
 
-    /// The same for what waits of one group.
+    /// Returns a receiver that is notified once one group's currently queued items are flushed.
+    /// Returns None if the log is fenced or closed.
     pub(crate) fn group_barrier(&mut self, group: GroupId) -> Option<Receiver<()>> {
         self.barrier_of(|sender| Item::GroupBarrier(group, sender))
     }
 
-    fn barrier_of(&mut self, item: impl FnOnce(Sender<()>) -> Item) -> Option<Receiver<()>> {
+    /// Adds a barrier to the backlog, and returns its receiver. Returns None if the log is fenced
+    /// or closed.
+    fn barrier_of/*>enqueue_barrier*/(&mut self, make_item: impl FnOnce(Sender<()>) -> Item) -> Option<Receiver<()>> {
         if self.disk.is_fenced() || self.journal.is_closed() {
             return None;
         }
         let (sender, receiver) = oneshot();
-        self.journal.enqueue(item(sender));
+        self.journal.enqueue(make_item(sender));
         self.fill();
         Some(receiver)
     }
 
-    /// The same behind what is carried.
+    /// Returns a receiver that is notified once the carried items are flushed, without waiting for
+    /// the backlog. Returns None if the log is fenced or closed.
     pub(crate) fn carry_barrier(&mut self) -> Option<Receiver<()>> {
         if self.disk.is_fenced() || self.journal.is_closed() {
             return None;
@@ -64,41 +73,42 @@ impl Core {
         Some(receiver)
     }
 
-    /// Queues a group's record as it is when it is framed.
-    pub(crate) fn queue_record(&mut self, group: GroupId) {
+    /// Queues a group record ahead of the backlog. It captures the group's state when it is added
+    /// to a frame.
+    pub(crate) fn queue_record/*>queue_group_record*/(&mut self, group: GroupId) {
         self.journal.carry(Item::Record {
             group,
             answer: false,
         });
     }
 
-    /// Moves what waits into the frame that is being filled, as far as it goes.
-    pub(crate) fn fill(&mut self) {
+    /// Moves queued items into the open frame, until one does not fit.
+    pub(crate) fn fill/*>fill_frame*/(&mut self) {
         while let Some(Waiting { item, is_carried }) = self.journal.next_waiting() {
-            let lane = if is_carried {
+            let source = if is_carried {
                 Lane::Carried
             } else {
                 Lane::Backlog
             };
-            if let Err(item) = self.frame(item, lane) {
+            if let Err(item) = self.frame(item, source) {
                 self.journal.put_back(Waiting { item, is_carried });
                 return;
             }
         }
     }
 
-    /// Gives the item back if the frame is full.
-    pub(super) fn frame(&mut self, item: Item, lane: Lane) -> Result<(), Item> {
+    /// Adds an item to the open frame, or returns it as the error if it does not fit.
+    pub(super) fn frame/*>add_to_frame*/(&mut self, item: Item, source: Lane) -> Result<(), Item> {
         match item {
             Item::Entry { group, index, term } => self
-                .frame_entry(group, index, term, lane)
+                .frame_entry(group, index, term, source)
                 .then_some(())
                 .ok_or(item),
-            Item::Record { group, answer } => self
-                .frame_record(group, answer, lane)
+            Item::Record { group, answer: reports_hard_state } => self
+                .frame_record(group, reports_hard_state, source)
                 .then_some(())
                 .ok_or(item),
-            // An empty frame would do, but there is always the frame before or this one.
+            // A barrier needs a frame to attach to. This opens an empty one if there is none.
             _ if self.journal.frame_for(0).is_none() => Err(item),
             Item::Barrier(sender) | Item::GroupBarrier(_, sender) => {
                 self.journal.attach_barrier(sender);
@@ -107,46 +117,49 @@ impl Core {
         }
     }
 
-    fn frame_entry(
+    /// Adds an entry, or the reference to it, to the open frame. Returns false if it does not fit,
+    /// and true if it was added or is obsolete.
+    fn frame_entry/*>add_entry_to_frame*/(
         &mut self,
         key: Key,
         index: LogIndex,
         term: corelog_base::Term,
-        lane: Lane,
+        source: Lane,
     ) -> bool {
-        let carried = matches!(lane, Lane::Carried);
-        let found = self.groups.find_mut(key);
-        let Some((group, state)) = found.filter(|(_, group)| !group.is_removed()) else {
+        let carried = matches!(source, Lane::Carried);
+        let lookup = self.groups.find_mut(key);
+        let Some((group, state)) = lookup.filter(|(_, group)| !group.is_removed()) else {
             return true;
         };
-        let at = state.place(index);
-        if state.is_behind_unframed(at) {
-            // Left from before a cut: it has another turn, behind the one before it.
+        let tail_index = state.place(index);
+        if state.is_behind_unframed(tail_index) {
+            // This item is left over from before a truncation. The entry is queued again, after its
+            // predecessor.
             return true;
         }
-        let known = state.tail.get_mut(at);
-        let known = known.filter(|t| (t.entry.index, t.entry.term) == (index, term));
-        // One that is framed has not waited for its turn: a release needed it.
-        let Some(tail) = known.filter(|t| carried || t.sequence == UNFRAMED) else {
+        let current = state.tail.get_mut(tail_index);
+        let current = current.filter(|t| (t.entry.index, t.entry.term) == (index, term));
+        // An entry of the backlog is already framed if a release needed it early.
+        let Some(tail) = current.filter(|t| carried || t.sequence == UNFRAMED) else {
             return true;
         };
         let data = &tail.entry.data;
-        let bytes = tail.place.map_or(data.len(), |place| place.bytes(data));
-        if !lane.has_room(&mut self.journal, count(bytes)) {
+        let bytes = tail.place.map_or(data.len(), |location| location.bytes(data));
+        if !source.has_room(&mut self.journal, count(bytes)) {
             return false;
         }
         let Some(builder) = self.journal.frame_for(bytes) else {
             return false;
         };
-        // What took the place of others says that they were cut off, also if a release does not wait for
-        // its turn.
-        let cuts_off = state.cut_off == Some(index);
-        let carried = carried && !(cuts_off && tail.sequence == UNFRAMED);
+        // Only an entry without the carried flag records a truncation. So clear the flag on the
+        // replacing entry, even if a release frames it early.
+        let is_truncating = state.cut_off == Some(index);
+        let carried = carried && !(is_truncating && tail.sequence == UNFRAMED);
         let payload = match tail.place {
             Some(_) => Payload::Reference,
             None => Payload::Entry(tail.entry.kind),
         };
-        let head = EntryHead {
+        let header = EntryHead {
             group,
             index,
             term,
@@ -157,38 +170,41 @@ impl Core {
             carried,
         };
         match tail.place {
-            Some(place) => {
-                let reference = place.encode(state.topic, state.partition, data);
-                builder.put(&head, &reference, &mut state.journaled.hint);
+            Some(location) => {
+                let reference = location.encode(state.topic, state.partition, data);
+                builder.put(&header, &reference, &mut state.journaled.hint);
             }
-            None => tail.crc = builder.put(&head, data, &mut state.journaled.hint),
+            None => tail.crc = builder.put(&header, data, &mut state.journaled.hint),
         }
         tail.sequence = builder.sequence();
         if carried {
             self.stats.carried_bytes += count(bytes);
         }
-        // Replicas go, and their files, once the members have changed: those that stay must not forget it.
-        let is_flushed =
+        // A membership change is always flushed. Removed replicas delete their files, so the
+        // remaining ones must not lose the change.
+        let needs_flush =
             state.config.durability == Durability::Disk || tail.entry.kind == EntryKind::Members;
-        if carried || is_flushed || cuts_off {
+        if carried || needs_flush || is_truncating {
             self.journal.require_flush();
         }
         true
     }
 
-    fn frame_record(&mut self, group: GroupId, answer: bool, lane: Lane) -> bool {
+    /// Adds a group's current record to the open frame, and requires a flush. Returns false if it
+    /// does not fit.
+    fn frame_record/*>add_group_record_to_frame*/(&mut self, group: GroupId, reports_hard_state: bool, source: Lane) -> bool {
         let Some(state) = self.groups.get_mut(&group) else {
             return true;
         };
         let record = state.record();
         let data = record.encode();
-        if !lane.has_room(&mut self.journal, count(data.len())) {
+        if !source.has_room(&mut self.journal, count(data.len())) {
             return false;
         }
         let Some(builder) = self.journal.frame_for(data.len()) else {
             return false;
         };
-        let head = EntryHead {
+        let header = EntryHead {
             group,
             index: LogIndex(0),
             term: state.hard_state.term,
@@ -196,12 +212,12 @@ impl Core {
             next_offset: record.start.offset,
             placement_epoch: self.placement_epoch,
             payload: Payload::GroupRecord,
-            carried: matches!(lane, Lane::Carried),
+            carried: matches!(source, Lane::Carried),
         };
-        builder.put(&head, &data, &mut state.journaled.hint);
+        builder.put(&header, &data, &mut state.journaled.hint);
         state.journaled.record_sequence = builder.sequence();
         state.journaled.record_settled = state.flushed_settled().index;
-        if answer {
+        if reports_hard_state {
             state.journaled.record_queued = false;
             self.journal.attach_hard_state(group, state.hard_state);
         }
@@ -209,14 +225,15 @@ impl Core {
         true
     }
 
-    /// A frame was written, and flushed if it asked for that. True if a group is due by it.
-    pub(crate) fn frame_done(&mut self, frame: Frame, buf: AlignedBuf) -> bool {
-        let mut is_due = false;
+    /// Applies a frame that was written, and flushed if required: emits its events, notifies its
+    /// barriers, and fills the next frame. Returns true if the settler should be woken.
+    pub(crate) fn frame_done/*>complete_frame*/(&mut self, frame: Frame, buf: AlignedBuf) -> bool {
+        let mut needs_settler = false;
         self.stats.frames_written += 1;
         self.stats.journal_bytes_written += count(buf.len());
-        let flushed = frame.attached.flush.then_some(frame.live_from);
-        let file = (frame.number, frame.file);
-        self.journal.done(file, buf, frame.sequence, flushed);
+        let flushed_live_from = frame.attached.flush.then_some(frame.live_from);
+                self.journal
+                    .done(frame.number, frame.file, buf, frame.sequence, flushed_live_from);
         for row in &frame.rows {
             let Some(state) = self.groups.get(&row.group) else {
                 continue;
@@ -228,8 +245,9 @@ impl Core {
                 continue;
             }
             if state.cut_off.is_some() {
-                is_due |= self.cut_is_said(row.group);
+                needs_settler |= self.cut_is_said(row.group);
             }
+            // Rows with only a group record or carried entries persist no new entry.
             if row.first == LogIndex(0) || row.carried {
                 continue;
             }
@@ -244,28 +262,30 @@ impl Core {
                 .push(Event::HardStatePersisted { group, hard_state });
         }
         for barrier in frame.attached.barriers {
-            // Nobody waits any more if the log is closing.
+            // The waiter may be gone, for example if the log is closing.
             let _ = barrier.send(());
         }
         self.fill();
-        is_due
+        needs_settler
     }
 
-    /// Whether any entry or record in frames up to `sequence` is still needed. So is what was cut off, until
-    /// the journal says so: without some of it, a start would take the rest for corruption.
-    pub(crate) fn is_live_upto(&self, sequence: u64) -> bool {
+    /// Returns whether any entry or group record in the frames through `sequence` is still needed.
+    ///
+    /// Truncated entries are needed until the truncation is durable. If some were missing, recovery
+    /// would take that for corruption.
+    pub(crate) fn is_live_upto/*>needs_frames_through*/(&self, sequence: u64) -> bool {
         let flushed_through = self.journal.flushed_through();
-        self.groups.values().any(|g| {
-            let record = g.journaled.record_sequence;
+        self.groups.values().any(|group| {
+            let record_sequence = group.journaled.record_sequence;
             let is_live =
-                || g.needs_cut_off(flushed_through) || live_upto(g, sequence).next().is_some();
-            (record != 0 && record <= sequence) || !g.is_removed() && is_live()
+                || group.needs_cut_off(flushed_through) || live_upto(group, sequence).next().is_some();
+            (record_sequence != 0 && record_sequence <= sequence) || !group.is_removed() && is_live()
         })
     }
 }
 
-/// A group's unsettled entries whose newest copy lies in frames up to `sequence`.
-pub(crate) fn live_upto(group: &Group, sequence: u64) -> impl Iterator<Item = &Entry> {
+/// Returns a group's unsettled entries whose newest copy lies in the frames through `sequence`.
+pub(crate) fn live_upto/*>live_entries_through*/(group: &Group, sequence: u64) -> impl Iterator<Item = &Entry> {
     let from = group.place(group.settled.index.next());
     group
         .tail

@@ -1,4 +1,4 @@
-//! One group in memory: its tail of entries, what it must never forget, its segments.
+//! One group in memory: its newest entries (the *tail*), its durable state, and its segments.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -25,122 +25,138 @@ use crate::segment::framing::{Framing, is_bare};
 use crate::segment::map::{ChunkSum, term_at};
 use crate::{CorruptRange, GroupConfig, Position, TermStart};
 
-/// The sequence of an entry that is in no frame yet.
+/// The frame sequence of an entry that has not been added to a frame yet.
 pub(crate) const UNFRAMED: u64 = u64::MAX;
-/// What an entry costs in memory beside its data.
-const ENTRY_OVERHEAD: u64 = 96;
+/// The memory that is accounted for an entry in addition to its data.
+const ENTRY_OVERHEAD/*>ENTRY_OVERHEAD_BYTES*/: u64 = 96;
+/// The capacity, in entries, to which an empty tail shrinks.
+const EMPTY_TAIL_CAPACITY: usize = 8;
 
-/// An entry in memory, and the frame that holds its newest copy in the journal.
+/// An entry in memory, with its location in the journal or the newest segment.
 pub(crate) struct TailEntry {
     pub entry: Entry,
+    /// The sequence of the frame that has the entry's newest copy, or [`UNFRAMED`].
     pub sequence: u64,
-    /// Where its data are in the newest segment, if they are not in the journal.
-    pub place: Option<Place>,
-    /// Of the blocks that end in these data, if they were placed by this process.
-    pub sums: Option<Box<[ChunkSum]>>,
-    /// CRC32C of its data, if the journal has kept that.
+    /// The location of the data in the newest segment, if a bulk run has written them.
+    pub place/*>location*/: Option<Place>,
+    /// The checksums of the blocks that end in the data, if this process has placed the entry.
+    pub sums/*>chunk_sums*/: Option<Box<[ChunkSum]>>,
+    /// CRC32C of the data, if the journal has computed it separately.
     pub crc: Option<u32>,
 }
 
 impl TailEntry {
-    /// Whether zeros stand for its data: it is only here so that the journal keeps its reference.
+    /// Returns whether the data are lost and replaced by zeros. The entry then only keeps its
+    /// reference in the journal.
     pub(crate) fn is_lost(&self) -> bool {
-        self.place.is_some_and(|place| place.stored == Stored::Lost)
+        self.place.is_some_and(|location| location.stored == Stored::Lost)
     }
 }
 
-/// What the journal holds of a group beside its entries.
+/// The status of a group's record in the journal, and of its rows in the open frame.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Journaled {
-    /// The frame that holds the newest group record; 0 if none does.
+pub(crate) struct Journaled/*>GroupJournalState*/ {
+    /// The sequence of the frame with the newest group record, or 0 if there is none.
     pub record_sequence: u64,
-    /// The settled index that this record names.
+    /// The settled index in the newest group record.
     pub record_settled: LogIndex,
-    /// A record waits to be framed.
+    /// A group record with a new hard state waits for a frame.
     pub record_queued: bool,
-    /// See `commits.rs`.
-    pub has_commit_moved: bool,
-    pub hint: RowHint,
+    /// The group is listed to have its commit index journaled. See `commits.rs`.
+    pub has_commit_moved/*>has_commit_advanced*/: bool,
+    pub hint/*>row_hint*/: RowHint,
 }
 
-pub(crate) struct Group {
-    /// For log lines, once the owner has told it.
+/// The in-memory state of one Raft group's log: its newest entries, its progress, and its segments.
+pub(crate) struct Group/*>GroupState*/ {
+    /// The name to use in log lines, once the owner has set it.
     pub name: Option<Box<str>>,
     pub topic: TopicId,
     pub partition: PartitionIndex,
     pub config: GroupConfig,
     pub hard_state: HardState,
     pub start: LogStart,
-    /// The newest start that is flushed: nothing above it is forgotten.
+    /// The newest log start that is flushed. Nothing above it is deleted.
     pub flushed_start: LogStart,
+    /// The ranges of entries that were lost to corruption. Appends are refused while there are any.
     pub corruption: Vec<CorruptRange>,
     pub(super) lifecycle: Lifecycle,
-    /// See [`crate::RestoredGroup::has_lost_state`].
+    /// The replica has lost an earlier log. See [`crate::RestoredGroup::has_lost_state`].
     pub has_lost_state: bool,
-    /// See [`crate::RestoredGroup::replica`].
+    /// The id of the replica that owns the log. See [`crate::RestoredGroup::replica`].
     pub replica: u64,
-    /// See [`crate::RestoredGroup::members`].
+    /// The last committed membership entry. See [`crate::RestoredGroup::members`].
     pub members: Option<(LogIndex, Bytes)>,
     pub committed: LogIndex,
+    /// The last entry that is in segments and their maps.
     pub settled: Position,
-    /// Ascending; contiguous but for corruption. Some at the front may be settled: the tail cache.
+    /// The entries in memory, by ascending index, with gaps only from corruption. Settled entries
+    /// at the front are the tail cache.
     pub tail: VecDeque<TailEntry>,
+    /// The start of each term since the log start, in ascending order.
     pub terms: Vec<TermStart>,
     pub journaled: Journaled,
     pub segments: SegmentFiles,
     pub reads: ReadState,
     pub repair: RepairState,
     /// Delays compaction while another replica copies segments of this log.
-    pub loan: Loan,
-    /// Waits in the queue of groups that are due to be settled.
-    pub is_queued: bool,
-    /// Entries from this one on were in the journal, or placed behind the newest segment's end, and were cut
-    /// off. Until the journal says so, a start finds them, and looks for the data of the latter there.
-    pub cut_off: Option<LogIndex>,
-    /// Some once large entries were to go around the journal.
+    pub loan/*>compaction_delay*/: Loan,
+    pub is_queued/*>is_queued_to_settle*/: bool,
+    /// The first index of a truncation that the journal may not have recorded yet.
+    ///
+    /// Until it has, recovery finds the old entries. It reads the data of placed ones past the
+    /// newest segment's end.
+    pub cut_off/*>truncated_from*/: Option<LogIndex>,
+    /// The state of bulk writes. It is allocated once the group has had a large entry.
     pub bulk: Option<Box<Bulk>>,
-    /// Memory of entries that are not settled.
+    /// The memory of the entries that are not settled.
     pub unsettled_bytes: u64,
-    /// Segment bytes of entries that are committed and not settled.
+    /// The segment space needed by the entries that are committed and not settled.
     pub settleable_bytes: u64,
 }
 
-/// What an append changed in memory, in bytes of the unsettled budget.
-pub(crate) struct Appended {
-    pub added: u64,
-    pub removed: u64,
+/// The effect of one append on the budget for unsettled entries.
+pub(crate) struct Appended/*>MemoryChange*/ {
+    /// The memory of the new entry.
+    pub added/*>added_bytes*/: u64,
+    /// The memory of the entries that it truncated.
+    pub removed/*>removed_bytes*/: u64,
 }
 
-/// The last entry with members: its index and its data.
+/// Returns the index and data of the last membership entry.
 pub(crate) fn newest_members<'a>(
     entries: impl DoubleEndedIterator<Item = &'a Entry>,
 ) -> Option<(LogIndex, Bytes)> {
-    let found = entries.rev().find(|entry| entry.kind == EntryKind::Members);
-    found.map(|entry| (entry.index, entry.data.clone()))
+    let newest = entries.rev().find(|entry| entry.kind == EntryKind::Members);
+    newest.map(|entry| (entry.index, entry.data.clone()))
 }
 
-/// The highest log start that entries tell of; 0 if none does.
-pub(crate) fn newest_start<'a>(entries: impl Iterator<Item = &'a Entry>) -> Offset {
+/// Returns the highest offset in the `LogStart` entries, or 0 if there is none.
+pub(crate) fn newest_start/*>highest_log_start*/<'a>(entries: impl Iterator<Item = &'a Entry>) -> Offset {
     Offset(start_numbers(entries).fold(0, i64::max))
 }
 
-/// The highest bound of compaction that entries tell of; 0 if none does. It is written as a negative log start.
-pub(crate) fn newest_bound<'a>(entries: impl Iterator<Item = &'a Entry>) -> Offset {
+/// Returns the highest offset below which these entries permit compaction, or 0. Such a bound is
+/// encoded as a negative log start.
+pub(crate) fn newest_bound/*>highest_compaction_bound*/<'a>(entries: impl Iterator<Item = &'a Entry>) -> Offset {
     let bounds = start_numbers(entries).filter_map(i64::checked_neg);
     Offset(bounds.fold(0, i64::max))
 }
 
-fn start_numbers<'a>(entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<Item = i64> {
+/// Returns the raw value of each `LogStart` entry.
+fn start_numbers/*>log_start_values*/<'a>(entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<Item = i64> {
     let starts = entries.filter(|entry| entry.kind == EntryKind::LogStart);
     let number = |entry: &Entry| entry.data.as_ref().try_into().ok();
     starts.filter_map(number).map(i64::from_le_bytes)
 }
 
-pub(crate) fn memory_of(entry: &Entry) -> u64 {
+/// Returns the memory that an entry is charged against the budgets.
+pub(crate) fn memory_of/*>entry_memory_bytes*/(entry: &Entry) -> u64 {
     count(entry.data.len()) + ENTRY_OVERHEAD
 }
 
 impl Group {
+    /// Creates an empty group, whose segments will lie below the data directory `dir`.
     pub(crate) fn new(
         dir: &Path,
         topic: TopicId,
@@ -177,9 +193,11 @@ impl Group {
         }
     }
 
-    /// As a start may find it: what is committed and in no frame yet would count as lost, and a log
-    /// cannot begin behind its end.
-    pub(crate) fn record(&self) -> GroupRecord {
+    /// Builds the group's record for the journal.
+    ///
+    /// The commit index and log start are limited to the entries that recovery can find. Committed
+    /// entries that are in no frame would count as lost, and a log cannot start past its end.
+    pub(crate) fn record/*>to_record*/(&self) -> GroupRecord {
         let written = self.written();
         GroupRecord {
             topic: self.topic,
@@ -190,7 +208,8 @@ impl Group {
             },
             start: start_within(self.start, written),
             settled: self.flushed_settled(),
-            // Each start finds corrupt batches by their references, until they are repaired.
+            // Every recovery finds corrupt batches again by their references, until they are
+            // repaired.
             corruption: if self.has_corrupt_batches() {
                 Vec::new()
             } else {
@@ -205,31 +224,34 @@ impl Group {
         }
     }
 
-    /// The last entry that is in a frame or in a segment. Those behind it wait for their frame; they
-    /// may be committed all the same, where memory is durable enough.
-    pub(crate) fn written(&self) -> Position {
+    /// Returns the last entry that is in a frame or a segment. Later entries wait for their frame,
+    /// but may already be committed under the durability `Memory`.
+    pub(crate) fn written/*>last_written*/(&self) -> Position {
         let settled = self.settled.index;
         let is_written = |t: &TailEntry| t.entry.index <= settled || t.sequence != UNFRAMED;
-        let after = self.tail.partition_point(is_written);
-        let last = after.checked_sub(1).and_then(|at| self.tail.get(at));
+        let written_count = self.tail.partition_point(is_written);
+        let last = written_count.checked_sub(1).and_then(|tail_index| self.tail.get(tail_index));
         let last = last.filter(|t| t.entry.index > settled);
         last.map_or(self.settled, |t| Position::of(&t.entry))
     }
 
-    /// What is settled and will still be after a power loss.
+    /// Returns the last settled entry that is certain to survive a power loss.
     pub(crate) fn flushed_settled(&self) -> Position {
         self.segments.flushed_upto().unwrap_or(self.settled)
     }
 
+    /// Returns the position of the last appended entry.
     pub(crate) fn last(&self) -> Position {
         self.tail
             .back()
             .map_or(self.settled, |t| Position::of(&t.entry))
     }
 
-    /// Where in the tail the entry `index` is, or would be. Found at once but where corruption left a
-    /// gap: a search through a long tail misses the processor's caches at every step.
-    pub(crate) fn place(&self, index: LogIndex) -> usize {
+    /// Returns where in the tail the entry `index` is, or would be inserted.
+    ///
+    /// This takes constant time unless corruption has left a gap. A binary search of a long tail
+    /// would miss the CPU caches at every step.
+    pub(crate) fn place/*>tail_index*/(&self, index: LogIndex) -> usize {
         let (Some(first), Some(last)) = (self.tail.front(), self.tail.back()) else {
             return 0;
         };
@@ -241,15 +263,15 @@ impl Group {
         }
         let distance = index.0 - first.entry.index.0;
         match usize::try_from(distance) {
-            Ok(at) if self.tail.get(at).is_some_and(|t| t.entry.index == index) => at,
+            Ok(tail_index) if self.tail.get(tail_index).is_some_and(|t| t.entry.index == index) => tail_index,
             _ => self.tail.partition_point(|t| t.entry.index < index),
         }
     }
 
-    /// Puts an entry at the end, after cutting off what it replaces.
+    /// Appends an entry, after truncating any entries from its index on.
     ///
     /// # Panics
-    /// If it leaves a gap or cuts off what is committed.
+    /// If it leaves a gap, or truncates a committed entry.
     pub(crate) fn push(&mut self, entry: Entry) -> Appended {
         let mut removed = 0;
         if entry.index <= self.last().index {
@@ -257,8 +279,8 @@ impl Group {
             removed = self.cut(entry.index);
         }
         let last = self.last();
-        assert_eq!(entry.index, last.index.next(), "no gap");
-        assert_eq!(entry.base_offset, last.next_offset, "offsets follow");
+        assert_eq!(entry.index, last.index.next(), "indexes are contiguous");
+        assert_eq!(entry.base_offset, last.next_offset, "offsets are contiguous");
         if self.terms.last().is_none_or(|t| t.term < entry.term) {
             self.terms.push(TermStart {
                 term: entry.term,
@@ -278,17 +300,19 @@ impl Group {
         Appended { added, removed }
     }
 
-    fn cut(&mut self, from: LogIndex) -> u64 {
+    /// Removes the entries from the index `from` on, and returns their memory in bytes.
+    fn cut/*>truncate*/(&mut self, from: LogIndex) -> u64 {
         assert!(from > self.settled.index, "a settled entry is final");
-        let at = self.place(from);
-        // What is in no frame is found by no start, wherever its data are. Frames are filled in order, so all
-        // before a framed entry is framed too.
-        let is_found = self.tail.range(at..).any(|t| t.sequence != UNFRAMED);
-        // An earlier cut below this one is in a frame then, which is flushed before that of what comes now.
-        if is_found || self.cut_off.is_some_and(|before| before >= from) {
+        let tail_index = self.place(from);
+        // Recovery never finds an unframed entry, wherever its data are. Frames are filled in
+        // order, so all entries before a framed one are framed too.
+        let has_framed = self.tail.range(tail_index..).any(|t| t.sequence != UNFRAMED);
+        // Overwriting an earlier truncation at a lower index is safe. That one is framed already,
+        // and is flushed before the new entry.
+        if has_framed || self.cut_off.is_some_and(|earlier| earlier >= from) {
             self.cut_off = Some(from);
         }
-        let removed: u64 = self.tail.drain(at..).map(|t| memory_of(&t.entry)).sum();
+        let removed: u64 = self.tail.drain(tail_index..).map(|t| memory_of(&t.entry)).sum();
         self.unsettled_bytes -= removed;
         while self.terms.last().is_some_and(|t| t.index >= from) {
             self.terms.pop();
@@ -296,7 +320,8 @@ impl Group {
         removed
     }
 
-    /// Moves the committed index.
+    /// Advances the commit index, at most to the last entry, and adopts any newly committed
+    /// membership.
     pub(crate) fn commit(&mut self, group: GroupId, index: LogIndex) {
         let index = index.min(self.last().index);
         if index > self.committed {
@@ -309,42 +334,46 @@ impl Group {
                 .map(|t| framing.bytes_of(&t.entry))
                 .sum::<u64>();
             let entries = self.tail.range(from..to).map(|t| &t.entry);
-            if let Some(found) = newest_members(entries) {
-                self.members = self.members.take().max(Some(found));
+            if let Some(members) = newest_members(entries) {
+                self.members = self.members.take().max(Some(members));
             }
             self.committed = index;
         }
     }
 
-    /// After a settle: returns the memory that went from unsettled to cached.
-    pub(crate) fn settle(&mut self, group: GroupId, settled: Position) -> u64 {
+    /// Advances the settled position. Returns the bytes of memory that change from unsettled to
+    /// cached.
+    pub(crate) fn settle/*>mark_settled*/(&mut self, group: GroupId, settled: Position) -> u64 {
         assert!(settled.index >= self.settled.index && settled.index <= self.committed);
         let framing = Framing::of(group);
         let from = self.place(self.settled.index.next());
         let to = self.place(settled.index.next());
-        let mut memory = 0;
-        let mut bytes = 0;
-        for t in self.tail.range(from..to) {
-            memory += memory_of(&t.entry);
-            bytes += framing.bytes_of(&t.entry);
+        let mut memory_bytes = 0;
+        let mut segment_bytes = 0;
+        for tail_entry in self.tail.range(from..to) {
+            memory_bytes += memory_of(&tail_entry.entry);
+            segment_bytes += framing.bytes_of(&tail_entry.entry);
         }
         self.settled = settled;
-        self.unsettled_bytes -= memory;
-        self.settleable_bytes -= bytes;
-        memory
+        self.unsettled_bytes -= memory_bytes;
+        self.settleable_bytes -= segment_bytes;
+        memory_bytes
     }
 
-    /// Drops settled entries up to `upto` from memory; returns the bytes.
-    pub(crate) fn evict(&mut self, upto: LogIndex) -> u64 {
-        let upto = upto.min(self.settled.index);
-        let to = self.place(upto.next());
+    /// Drops settled entries from memory, up to and including the index `through`. Returns the
+    /// bytes freed.
+    pub(crate) fn evict(&mut self, through: LogIndex) -> u64 {
+        let through = through.min(self.settled.index);
+        let to = self.place(through.next());
         let dropped = self.tail.drain(..to).map(|t| memory_of(&t.entry)).sum();
         if self.tail.is_empty() {
-            self.tail.shrink_to(8);
+            self.tail.shrink_to(EMPTY_TAIL_CAPACITY);
         }
         dropped
     }
 
+    /// Returns the term of the entry at `index`. Terms are known from the entry before the log
+    /// start through the last entry.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index.next() == self.start.index {
             return Some(self.start.term_before);
@@ -358,108 +387,111 @@ impl Group {
         term_at(&self.terms, index)
     }
 
-    /// The corruption that `offset` falls into.
+    /// Returns the corrupt range that contains `offset`, if any.
     pub(crate) fn corruption_at(&self, offset: Offset) -> Option<Range<Offset>> {
         self.corruption
             .iter()
-            .map(|d| d.base_offset..d.next_offset)
-            .find(|d| d.contains(&offset))
+            .map(|range| range.base_offset..range.next_offset)
+            .find(|range| range.contains(&offset))
     }
 
-    /// The first corrupt offset after `offset`.
+    /// Returns the start of the first corrupt range after `offset`.
     pub(crate) fn corruption_after(&self, offset: Offset) -> Option<Offset> {
         self.corruption
             .iter()
-            .map(|d| d.base_offset)
-            .filter(|d| *d > offset)
+            .map(|range| range.base_offset)
+            .filter(|start| *start > offset)
             .min()
     }
 
-    /// Batches from memory, if the one that contains `from` is there.
-    pub(crate) fn read_tail(
+    /// Reads batches from memory, as [`crate::Log::read`] describes. Returns None if the batch that
+    /// contains `from` is no longer in memory.
+    pub(crate) fn read_tail/*>batches_from_tail*/(
         &self,
         from: Offset,
-        upto: Offset,
+        end: Offset,
         bytes_max: u64,
-        first_whole: bool,
+        at_least_one_batch: bool,
         fillers: Fillers,
     ) -> Option<Vec<Bytes>> {
         let first = self.tail.front()?;
         if first.entry.base_offset > from {
             return None;
         }
-        let at = self.tail.partition_point(|t| t.entry.next_offset <= from);
-        let mut parts = Vec::new();
+        let tail_index = self.tail.partition_point(|tail_entry| tail_entry.entry.next_offset <= from);
+        let mut batches = Vec::new();
         let mut bytes = 0;
-        for t in self.tail.range(at..) {
-            let entry = &t.entry;
-            if entry.base_offset >= upto || t.is_lost() {
+        for tail_entry in self.tail.range(tail_index..) {
+            let entry = &tail_entry.entry;
+            if entry.base_offset >= end || tail_entry.is_lost() {
                 break;
             }
-            if is_bare(entry) || fillers.after(bytes).skips(&entry.data, upto) {
+            if is_bare(entry) || fillers.after(bytes).skips(&entry.data, end) {
                 continue;
             }
             bytes += count(entry.data.len());
-            if bytes > bytes_max && !(parts.is_empty() && first_whole) {
+            if bytes > bytes_max && !(batches.is_empty() && at_least_one_batch) {
                 break;
             }
-            parts.push(entry.data.clone());
+            batches.push(entry.data.clone());
         }
-        Some(parts)
+        Some(batches)
     }
 
-    /// Entries from memory, if the first is there.
-    pub(crate) fn entries_tail(
+    /// Reads the entries `from..to` from memory, up to `bytes_max` but at least one. Returns None
+    /// if the first is not in memory.
+    pub(crate) fn entries_tail/*>entries_from_tail*/(
         &self,
         from: LogIndex,
         to: LogIndex,
         bytes_max: u64,
     ) -> Option<Vec<Entry>> {
-        let at = self.place(from);
-        self.tail.get(at).filter(|t| t.entry.index == from)?;
+        let tail_index = self.place(from);
+        self.tail.get(tail_index).filter(|tail_entry| tail_entry.entry.index == from)?;
         let mut bytes = 0;
         let mut next = from;
         let mut entries = Vec::new();
-        for t in self.tail.range(at..) {
-            bytes += count(t.entry.data.len());
-            let full = bytes > bytes_max && !entries.is_empty();
-            if t.entry.index >= to || t.entry.index != next || full || t.is_lost() {
+        for tail_entry in self.tail.range(tail_index..) {
+            bytes += count(tail_entry.entry.data.len());
+            let is_full = bytes > bytes_max && !entries.is_empty();
+            if tail_entry.entry.index >= to || tail_entry.entry.index != next || is_full || tail_entry.is_lost() {
                 break;
             }
             next = next.next();
-            entries.push(t.entry.clone());
+            entries.push(tail_entry.entry.clone());
         }
         Some(entries)
     }
 
-    /// Whether the entry before this place waits for its frame.
-    pub(crate) fn is_behind_unframed(&self, at: usize) -> bool {
-        let before = at.checked_sub(1).and_then(|at| self.tail.get(at));
-        before.is_some_and(|t| t.entry.index > self.settled.index && t.sequence == UNFRAMED)
+    /// Returns whether the entry before `tail_index` still waits for its frame.
+    pub(crate) fn is_behind_unframed/*>follows_unframed*/(&self, tail_index: usize) -> bool {
+        let previous = tail_index.checked_sub(1).and_then(|tail_index| self.tail.get(tail_index));
+        previous.is_some_and(|t| t.entry.index > self.settled.index && t.sequence == UNFRAMED)
     }
 
-    /// Whether a start may find entries that were cut off: the journal does not hold what came in their
-    /// place. What lies behind the newest segment's end may be needed then.
-    pub(crate) fn needs_cut_off(&self, flushed_through: u64) -> bool {
+    /// Returns whether recovery could still find truncated entries, because their replacement is
+    /// not flushed. It may then need the bytes past the newest segment's end.
+    pub(crate) fn needs_cut_off/*>has_unflushed_truncation*/(&self, flushed_through: u64) -> bool {
         self.cut_off.is_some_and(|from| {
-            let said = self
+            let is_flushed = self
                 .tail
                 .get(self.place(from))
                 .is_some_and(|t| t.entry.index == from && t.sequence <= flushed_through);
-            from > self.settled.index && !said
+            from > self.settled.index && !is_flushed
         })
     }
 
     /// Returns the starts of the terms that have settled entries.
-    pub(crate) fn terms_upto_settled(&self) -> Vec<TermStart> {
-        let upto = self
+    pub(crate) fn terms_upto_settled/*>settled_terms*/(&self) -> Vec<TermStart> {
+        let end = self
             .terms
             .partition_point(|t| t.index <= self.settled.index);
-        self.terms[..upto].to_vec()
+        self.terms[..end].to_vec()
     }
 
-    /// The batches that only the journal has, from an offset on: the offset of the first, and their bytes.
-    pub(crate) fn unsettled(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
+    /// Returns the base offset and concatenated bytes of the unsettled batches from `from` on, or
+    /// None if there are none.
+    pub(crate) fn unsettled/*>unsettled_batches*/(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
         let entries = self.tail.range(self.place(self.settled.index.next())..);
         let entries = entries.filter(|t| !t.is_lost()).map(|tail| &tail.entry);
         let batches = entries.filter(|e| e.kind == EntryKind::Batch && e.next_offset > from);
@@ -468,7 +500,7 @@ impl Group {
         Some((batches.first()?.base_offset, data.concat()))
     }
 
-    /// Behind the last committed record.
+    /// Returns the offset after the last committed record.
     pub(crate) fn committed_end(&self) -> Offset {
         let committed = self.tail.range(..self.place(self.committed.next()));
         let end = committed.map(|tail| tail.entry.next_offset).next_back();

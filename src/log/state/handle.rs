@@ -12,32 +12,43 @@ use super::holds::Hold;
 use crate::scheduler::{DiskScheduler, WorkKind};
 use crate::{Checkpoints, Error, Event, Kind};
 
-/// What the log's tasks sleep on.
+/// The signals that wake each of the log's tasks.
 #[derive(Clone, Default)]
-pub(crate) struct Wake {
+pub(crate) struct Wake/*>TaskSignals*/ {
+    /// Wakes the task that writes journal frames.
     pub write: Notify,
+    /// Wakes the task that starts bulk writers.
     pub bulk: Notify,
+    /// Wakes the task that creates and resizes journal files.
     pub grow: Notify,
+    /// Wakes the task that writes committed entries to segments.
     pub settle: Notify,
+    /// Wakes the task that releases old journal files.
     pub release: Notify,
+    /// Wakes the task that checks the free disk space.
     pub monitor: Notify,
+    /// Wakes the scrubber.
     pub scrub: Notify,
+    /// Wakes the caller of [`Log::events`].
     pub events: Notify,
 }
 
-/// One core's log. Cheap to clone; never leaves its thread.
+/// The handle to one core's log, which stores the entries of all its Raft groups. It is cheap to
+/// clone, and never leaves its thread.
 pub struct Log {
     pub(crate) rt: Runtime,
     core: Shared<Core>,
     pub(crate) scheduler: DiskScheduler,
-    /// See [`Log::stamp_from`].
-    stamp_min: Shared<TimestampMs>,
+    /// The lower bound for the times of new segments and tombstones. See [`Log::stamp_from`].
+    stamp_min/*>timestamp_min*/: Shared<TimestampMs>,
     pub(crate) wake: Wake,
+    /// The owner's callbacks, which provide the state of producers and transactions.
     pub(crate) checkpoints: Shared<Box<dyn Checkpoints>>,
-    /// Holds the tasks that settle; `close` waits for it first.
+    /// Tracks the settler and all other tasks outside the journal. [`Log::close`] waits for these
+    /// first.
     gate: Gate,
-    /// Holds the tasks of the journal, with those that release files and watch the disk: they serve
-    /// the others to their end, until everything that was appended is written.
+    /// Tracks the tasks that write, grow and release the journal and monitor the disk. The other
+    /// tasks depend on them, so they run until all appends are written.
     journal_gate: Gate,
 }
 
@@ -57,7 +68,7 @@ impl Clone for Log {
 }
 
 impl Log {
-    /// No task works on it yet.
+    /// Creates the handle, without starting any task.
     pub(crate) fn new(rt: Runtime, core: Core, checkpoints: Box<dyn Checkpoints>) -> Self {
         Self {
             scheduler: DiskScheduler::new(rt.clone(), Arc::clone(core.disk_budget())),
@@ -71,53 +82,56 @@ impl Log {
         }
     }
 
+    /// Runs `visit` with exclusive access to the core's state.
     pub(crate) fn with<O>(&self, visit: impl FnOnce(&mut Core) -> O) -> O {
         self.core.with(visit)
     }
 
-    /// Segments and tombstones get no earlier time from now on. The wall clock may be behind, and they would look old
-    /// once it is set right.
-    pub fn stamp_from(&self, time: TimestampMs) {
+    /// Sets the earliest time that new segments and tombstones are stamped with. If the wall clock
+    /// is behind, they would otherwise look old once it is corrected.
+    pub fn stamp_from/*>set_timestamp_min*/(&self, time: TimestampMs) {
         self.stamp_min.with(|min| *min = time);
     }
 
-    /// The later of that time and the wall clock.
-    pub fn stamp(&self) -> TimestampMs {
+    /// Returns the wall clock, or the bound of [`Log::stamp_from`] if that is later.
+    pub fn stamp/*>timestamp_now*/(&self) -> TimestampMs {
         self.stamp_at(self.rt.wall())
     }
 
-    pub(crate) fn stamp_at(&self, now: TimestampMs) -> TimestampMs {
+    /// Returns `now`, or the bound of [`Log::stamp_from`] if that is later.
+    pub(crate) fn stamp_at/*>clamp_timestamp*/(&self, now: TimestampMs) -> TimestampMs {
         self.stamp_min.with(|min| now.max(*min))
     }
 
-    /// Runs one of the log's tasks; `close` waits for its end.
-    pub(crate) fn start(&self, task: impl Future<Output = ()> + 'static) {
+    /// Spawns a task that [`Log::close`] waits for.
+    pub(crate) fn start/*>spawn*/(&self, task: impl Future<Output = ()> + 'static) {
         self.start_in(&self.gate, task);
     }
 
-    /// Runs a task of background work, and records for how long its steps hold the core.
-    pub(crate) fn start_work(&self, kind: WorkKind, task: impl Future<Output = ()> + 'static) {
+    /// Spawns a task of background work, and records for how long its steps occupy the core.
+    pub(crate) fn start_work/*>spawn_timed*/(&self, kind: WorkKind, task: impl Future<Output = ()> + 'static) {
         self.start(self.scheduler.timed(kind, task));
     }
 
-    /// Runs a task of the journal.
-    pub(crate) fn start_journal(&self, task: impl Future<Output = ()> + 'static) {
+    /// Spawns a task of the journal, which [`Log::close`] waits for after all others.
+    pub(crate) fn start_journal/*>spawn_journal_task*/(&self, task: impl Future<Output = ()> + 'static) {
         self.start_in(&self.journal_gate, task);
     }
 
-    fn start_in(&self, gate: &Gate, task: impl Future<Output = ()> + 'static) {
-        let pass = gate.enter();
+    /// Spawns a task that keeps `gate` from closing until it ends.
+    fn start_in/*>spawn_in*/(&self, gate: &Gate, task: impl Future<Output = ()> + 'static) {
+        let guard = gate.enter();
         self.rt.spawn(async move {
             task.await;
-            drop(pass);
+            drop(guard);
         });
     }
 
-    /// Waits for at least one event and returns all that there are. One caller at a time.
-    /// Cancel-safe.
+    /// Waits for at least one event, and returns all pending ones. Only one caller may wait at a
+    /// time. Cancel-safe.
     pub async fn events(&self) -> Vec<Event> {
         loop {
-            let events = self.with(|c| std::mem::take(&mut c.events));
+            let events = self.with(|core| std::mem::take(&mut core.events));
             if !events.is_empty() {
                 return events;
             }
@@ -125,16 +139,18 @@ impl Log {
         }
     }
 
-    /// Waits until all that was appended before is flushed, whatever its group's durability. False if
-    /// nothing is flushed any more.
+    /// Waits until all earlier appends are flushed, whatever their group's durability. Returns
+    /// false if the log is fenced or closed first.
     pub fn flush(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            for (group, last) in self.with(|c| c.held_back()) {
-                while let Some(progress) = self.with(|c| c.run_before_flush(group, last)) {
+            // The barrier covers only the journal's queues, so first wait for entries that are
+            // withheld for runs.
+            for (group, last) in self.with(|core| core.held_back()) {
+                while let Some(progress) = self.with(|core| core.run_before_flush(group, last)) {
                     progress.await;
                 }
             }
-            let flushed = self.with(|c| c.barrier());
+            let flushed = self.with(|core| core.barrier());
             self.wake.write.notify();
             match flushed {
                 Some(flushed) => flushed.await.is_some(),
@@ -143,16 +159,19 @@ impl Log {
         })
     }
 
-    /// Ends the settles at work, writes and flushes what is pending, releasing journal files for it
-    /// if need be, writes the closing seal, and stops the tasks. Appends are refused from the call on.
+    /// Flushes all pending appends, writes the closing seal, and stops the log's tasks.
+    ///
+    /// Appends are refused from the call on. Settle cycles in progress finish first, and journal
+    /// files are released if pending entries need the space.
     ///
     /// # Errors
-    /// `DiskFull` if entries found no room: they are lost, and all that was reported as persisted is flushed. `Fenced` if a
-    /// disk failed, or if such entries were acknowledged with `Durability::Memory`.
+    /// `DiskFull` if entries found no space. They are lost, but everything reported as persisted is
+    /// flushed. `Fenced` if the disk has failed, or if such entries were acknowledged with
+    /// `Durability::Memory`.
     pub fn close(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.with(Core::journal_commits);
-            self.with(|c| c.disk.begin_close());
+            self.with(|core| core.disk.begin_close());
             self.update_scheduler(self.rt.now());
             self.wake.bulk.notify();
             self.wake.settle.notify();
@@ -160,65 +179,72 @@ impl Log {
             self.wake.monitor.notify();
             self.wake.scrub.notify();
             self.wake.write.notify();
+            // These tasks still write to the journal, so it closes after them.
             self.gate.close().await;
-            self.with(|c| c.journal.begin_close());
+            self.with(|core| core.journal.begin_close());
             self.wake.write.notify();
             self.wake.grow.notify();
             self.wake.release.notify();
             self.wake.monitor.notify();
             self.journal_gate.close().await;
-            self.with(|c| c.close_files());
-            match self.with(|c| (c.disk.fenced.clone(), c.disk.abandoned)) {
+            self.with(|core| core.close_files());
+            match self.with(|core| (core.disk.fenced.clone(), core.disk.abandoned)) {
                 (Some(_), true) => Err(Error::new(Kind::DiskFull, "close log")),
-                (Some(why), false) => Err(Error::fenced("close log", &why)),
+                (Some(reason), false) => Err(Error::fenced("close log", &reason)),
                 (None, _) => Ok(()),
             }
         })
     }
 
-    /// Passes the log's state to the scheduler. Call it when somebody may have begun to wait.
+    /// Passes the log's state to the disk scheduler. Call it whenever a task may have begun to wait
+    /// for background work.
     pub(crate) fn update_scheduler(&self, now: Monotonic) {
-        self.scheduler.set_demand(self.with(|c| c.demand()), now);
+        self.scheduler.set_demand(self.with(|core| core.demand()), now);
     }
 
-    /// Waits until nobody works on the group, and takes it. The present holder is no longer paced.
+    /// Waits for exclusive access to a group's files. The current holder is no longer paced
+    /// meanwhile.
     pub(crate) async fn hold(&self, group: GroupId) -> Hold {
-        let is_held = self.with(|c| c.is_held(group));
+        let is_held = self.with(|core| core.is_held(group));
         let _hurry = is_held.then(|| self.scheduler.hurry(group));
         self.hold_in_background(group).await
     }
 
-    /// Takes a group for work that nobody waits for, so the present holder ends its cycle at its pace.
+    /// Waits for exclusive access to a group's files, and lets the current holder finish at its own
+    /// pace. This is for work that nobody waits for.
     pub(crate) async fn hold_in_background(&self, group: GroupId) -> Hold {
         loop {
-            match self.with(|c| c.take_or_wait(group)) {
+            match self.with(|core| core.take_or_wait(group)) {
                 Ok(hold) => return hold,
-                // The holder sends, or is dropped with the runtime, and this task with it.
+                // The holder always sends, unless the runtime drops it together with this task.
                 Err(receiver) => drop(receiver.await),
             }
         }
     }
 
-    /// Sends a group's entries back to the journal, without waiting for runs that are under way.
+    /// Sends a group's withheld entries to the journal, without waiting for bulk runs in flight.
     pub(crate) fn leave_bulk(&self, group: GroupId) {
-        self.with(|c| {
-            c.leave_bulk(group);
-            c.fill();
+        self.with(|core| {
+            core.leave_bulk(group);
+            core.fill();
         });
         self.wake.write.notify();
     }
 
-    /// The same for a caller that holds the group. Afterwards the newest segment's file is the caller's alone, until its
+    /// Sends a group's withheld entries to the journal, and waits for its bulk writer to end.
+    ///
+    /// The caller holds the group. It then has exclusive use of the newest segment's file until its
     /// next settle cycle.
-    pub(crate) async fn end_bulk(&self, group: GroupId) {
+    pub(crate) async fn end_bulk/*>leave_bulk_and_wait*/(&self, group: GroupId) {
         self.leave_bulk(group);
-        while let Some(progress) = self.with(|c| c.bulk_writer(group)) {
+        while let Some(progress) = self.with(|core| core.bulk_writer(group)) {
             progress.await;
         }
     }
 
+    /// Ends the exclusive access to a group, and wakes the tasks that wait for it.
     pub(crate) fn release_hold(&self, hold: Hold) {
-        for sender in self.with(|c| c.release(hold)) {
+        for sender in self.with(|core| core.release(hold)) {
             // A waiter may have been dropped.
             let _ = sender.send(());
         }

@@ -1,4 +1,4 @@
-//! Whether a group is in service, is being replaced by a snapshot, or is being removed.
+//! Tracks whether a group is in service, is being replaced by a snapshot, or is being removed.
 
 use super::group::Group;
 
@@ -8,7 +8,7 @@ use super::group::Group;
 /// Removed <-- Open <--> PreparingSnapshot --> InstallingSnapshot --> Open
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Lifecycle {
+pub(super) enum Lifecycle/*>GroupLifecycle*/ {
     /// The group serves appends and reads.
     Open,
     /// A new log is written beside the old one, which serves reads but refuses appends.
@@ -20,7 +20,8 @@ pub(super) enum Lifecycle {
 }
 
 impl Group {
-    /// Whether the group's log was removed or replaced, so that only its record is still written.
+    /// Returns whether the group's log was removed or is being replaced, so that only its group
+    /// record is still written.
     pub(crate) fn is_removed(&self) -> bool {
         matches!(
             self.lifecycle,

@@ -1,7 +1,7 @@
-//! Who uses the node's disk at present, and how long flushes take meanwhile.
+//! Tracks which kinds of work use the node's disk, and how long flushes take meanwhile.
 //!
-//! All cores share the disk, so a repair on one core delays the producers of another. Each core publishes its latest
-//! interval in one atomic number. The broker decides what follows from it.
+//! All cores share the disk, so a repair on one core delays the producers of another. Each core
+//! publishes its latest interval in one atomic number. The broker decides how to react.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,27 +12,28 @@ use corelog_base::Monotonic;
 use super::core::Core;
 use crate::scheduler::{Demand, DiskBudget};
 
-/// Who uses the disk.
+/// The kinds of work that use the disk during an interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskUsers {
-    /// Producers wait for what this node writes.
+    /// Producers wait for this node's writes.
     pub producers: bool,
-    /// Replicas on this node get records that nobody waits for.
+    /// Replicas on this node receive repair traffic: records that no producer waits for.
     pub repair_in: bool,
-    /// This node reads such records for other nodes.
+    /// This node reads records to repair replicas on other nodes.
     pub repair_out: bool,
 }
 
-/// The latest interval of one core, or of all cores together.
+/// The disk's users and flush latency in the latest interval, for one core or the whole node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskLoad {
     pub users: DiskUsers,
-    /// Nine of ten flushes of a journal took no longer. Zero if there was no flush.
-    pub slow_flush: Duration,
+    /// The 90th percentile of a journal's flush times, or zero if there was no flush.
+    pub slow_flush/*>flush_p90*/: Duration,
 }
 
 impl DiskLoad {
-    /// Bits 0 to 2 are the users, and the others are microseconds.
+    /// Packs the load into one word. Bits 0 to 2 are the users, and the higher bits are
+    /// microseconds.
     fn encode(self) -> u64 {
         let micros = u32::try_from(self.slow_flush.as_micros()).unwrap_or(u32::MAX);
         u64::from(micros) << 3
@@ -41,6 +42,7 @@ impl DiskLoad {
             | u64::from(self.users.producers)
     }
 
+    /// Unpacks the result of [`DiskLoad::encode`].
     fn decode(word: u64) -> Self {
         Self {
             users: DiskUsers {
@@ -53,33 +55,36 @@ impl DiskLoad {
     }
 }
 
-/// One core's part in the load of all.
+/// One core's handle to the disk loads that all cores publish.
 #[derive(Clone, Debug)]
-pub(crate) struct Loads {
-    all: Arc<[AtomicU64]>,
-    core: usize,
-    /// Of all cores, at the last exchange.
+pub(crate) struct Loads/*>LoadExchange*/ {
+    /// The encoded [`DiskLoad`] of each core.
+    all/*>per_core*/: Arc<[AtomicU64]>,
+    core/*>core_index*/: usize,
+    /// The disk users of all cores at the last exchange.
     users: DiskUsers,
 }
 
 impl Loads {
-    /// One for each core.
-    pub(crate) fn of(cores: usize) -> Vec<Self> {
-        let all: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
+    /// Creates the shared loads, and returns one handle per core.
+    pub(crate) fn of/*>for_cores*/(cores: usize) -> Vec<Self> {
+        let per_core: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
         let loads = (0..cores).map(|core| Self {
-            all: Arc::clone(&all),
+            all: Arc::clone(&per_core),
             core,
             users: DiskUsers::default(),
         });
         loads.collect()
     }
 
-    /// Publishes this core's load. Gives the users of all cores, and the slowest of their flush times.
-    fn exchange(&mut self, own: DiskLoad) -> DiskLoad {
+    /// Publishes this core's load. Returns the users of all cores, and the slowest of their flush
+    /// times.
+    fn exchange(&mut self, local_load: DiskLoad) -> DiskLoad {
         if let Some(word) = self.all.get(self.core) {
-            word.store(own.encode(), Ordering::Relaxed);
+            word.store(local_load.encode(), Ordering::Relaxed);
         }
         let words = self.all.iter().map(|word| word.load(Ordering::Relaxed));
+        // The time is in the high bits, so the highest word has the slowest flush.
         let (any, highest) = words.fold((0, 0), |(any, highest), word| {
             (any | word, word.max(highest))
         });
@@ -92,22 +97,24 @@ impl Loads {
 }
 
 impl Core {
-    /// Whether a repair comes in while producers write.
-    pub(super) fn is_repaired_beside_producers(&self) -> bool {
+    /// Returns whether this node receives repair traffic while producers write to it.
+    pub(super) fn is_repaired_beside_producers/*>has_repair_and_producers*/(&self) -> bool {
         let users = self.claims.loads.users;
         users.producers && users.repair_in
     }
 
-    /// Whether producers write to any core of this node.
+    /// Returns whether producers write to any core of this node.
     pub(super) fn has_producers(&self) -> bool {
         self.claims.loads.users.producers
     }
 
+    /// Returns the budget for background disk work, which all cores share.
     pub(crate) fn disk_budget(&self) -> &Arc<DiskBudget> {
         &self.claims.budget
     }
 
-    pub(super) fn demand(&self) -> Demand {
+    /// Returns the state from which the disk scheduler derives the pace of background work.
+    pub(super) fn demand/*>scheduler_demand*/(&self) -> Demand {
         Demand {
             has_producers: self.has_producers(),
             is_stopping: self.disk.is_stopping(),
@@ -145,7 +152,7 @@ mod tests {
             slow_flush: Duration::from_micros(micros),
         };
         let mut cores = Loads::of(3);
-        let mut check = |core: usize, own, all| assert_eq!(cores[core].exchange(own), all);
+        let mut check = |core: usize, local, expected| assert_eq!(cores[core].exchange(local), expected);
         check(0, load(true, false, false, 5), load(true, false, false, 5));
         check(2, load(false, true, false, 2), load(true, true, false, 5));
         check(0, load(false, false, true, 0), load(false, true, true, 2));

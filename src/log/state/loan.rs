@@ -1,46 +1,57 @@
-//! How long compaction waits for another replica that copies a log's segments.
+//! Delays compaction while another replica copies a log's segments.
 
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-/// A copy counts as under way for this long after its last question.
+/// The time after its last request for which a copy counts as in progress.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The same once no replica is rebuilt. Whoever asks then repairs a few blocks.
+/// The shorter timeout that applies once no replica is being rebuilt. A requester then repairs only
+/// a few blocks.
 const REPAIR_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// A small log doubles sooner than a few questions are answered.
+/// The minimum time that a pass waits for an active copy. A small log doubles faster than a few
+/// requests are served.
 const WAIT_MIN: Duration = Duration::from_secs(10);
 
-/// Each segment that compaction replaces restarts a copy, so a pass that is due waits for it. But a slow replica must not
-/// fill this disk, so the pass waits only until the log has doubled. A replica that receives faster than producers write
-/// has its copy by then, and a slower one would never catch up anyway.
+/// Decides how long compaction waits for a replica that copies the log's segments.
+///
+/// Each segment that compaction replaces restarts the copy, so a due pass waits. But a slow replica
+/// must not fill this disk, so the pass waits only until the log has doubled. A replica that
+/// receives faster than producers write has finished by then, and a slower one would never catch up
+/// anyway.
 #[derive(Default)]
-pub(crate) struct Loan {
-    asked: Monotonic,
-    until: Monotonic,
-    /// Since when a pass waits, and the bytes of the log at that time.
+pub(crate) struct Loan/*>CompactionDelay*/ {
+    asked/*>last_request*/: Monotonic,
+    /// The time at which the copy counts as ended, unless another request arrives.
+    until/*>expires_at*/: Monotonic,
+    /// The time at which a pass began to wait, and the log's size in bytes at that time.
     waiting: Option<(Monotonic, u64)>,
 }
 
 impl Loan {
+    /// Records a request of the copying replica, which extends the delay.
     pub(crate) fn renew(&mut self, now: Monotonic) {
-        (self.asked, self.until) = (now, now + SILENCE_MAX);
+                self.asked = now;
+                self.until = now + SILENCE_MAX;
     }
 
+    /// Lets the delay expire [`REPAIR_SILENCE_MAX`] after the last request at the latest.
     pub(crate) fn shorten(&mut self) {
         self.until = self.until.min(self.asked + REPAIR_SILENCE_MAX);
     }
 
-    /// Whether a pass that is due has to wait. Once it need not, no renewal makes it wait again.
-    pub(crate) fn holds_back_pass(&mut self, now: Monotonic, log_bytes: u64) -> bool {
+    /// Returns whether a due pass must wait. Once it has waited long enough, no renewal makes it
+    /// wait again.
+    pub(crate) fn holds_back_pass/*>delays_pass*/(&mut self, now: Monotonic, log_bytes: u64) -> bool {
         if now >= self.until {
             return false;
         }
-        let (since, bytes) = *self.waiting.get_or_insert((now, log_bytes));
-        now.since(since) < WAIT_MIN || log_bytes / 2 < bytes
+        let (since, initial_bytes) = *self.waiting.get_or_insert((now, log_bytes));
+        now.since(since) < WAIT_MIN || log_bytes / 2 < initial_bytes
     }
 
-    pub(crate) fn note_pass(&mut self) {
+    /// Records a pass of compaction, so that the next one waits from the beginning.
+    pub(crate) fn note_pass/*>record_pass*/(&mut self) {
         self.waiting = None;
     }
 }
@@ -49,16 +60,17 @@ impl Loan {
 mod tests {
     use super::*;
 
-    fn at(second: u64) -> Monotonic {
+    fn at/*>at_second*/(second: u64) -> Monotonic {
         Monotonic::default() + Duration::from_secs(second)
     }
 
-    /// Each step: the second, the bytes of the log, and whether the pass waits. The copy asks at each step.
+    /// Runs steps of (second, log size, whether the pass waits). The copy sends a request at each
+    /// step.
     fn check(loan: &mut Loan, steps: &[(u64, u64, bool)]) {
         for (second, bytes, waits) in steps.iter().copied() {
             loan.renew(at(second));
-            let found = loan.holds_back_pass(at(second), bytes);
-            assert_eq!(found, waits, "at {second} s");
+            let is_delayed = loan.holds_back_pass(at(second), bytes);
+            assert_eq!(is_delayed, waits, "at {second} s");
         }
     }
 

@@ -12,14 +12,15 @@ use crate::segment::meta::SegmentMeta;
 impl Core {
     /// Returns the log start at which `offset` is the first readable record. See
     /// [`crate::Log::start_at`].
-    pub(crate) fn start_at(
+    pub(crate) fn start_at/*>log_start_for*/(
         &mut self,
         group: GroupId,
         offset: Offset,
-        upto: LogIndex,
+        index_max: LogIndex,
     ) -> Option<LogStart> {
         let state = self.groups.get(&group)?;
-        // New replicas are sent all from the start's index on, so it has to pass corrupt bytes that were trimmed.
+        // New replicas are sent all entries from the start's index on, so that index must skip
+        // deleted corrupt bytes. The corrupt segment's map gives a closer index.
         let corrupt = state
             .segments
             .holding(offset)
@@ -29,13 +30,14 @@ impl Core {
             .filter(|map| map.generation == 0);
         state.start_at(
             offset,
-            upto,
+            index_max,
             map.as_deref().or(state.segments.newest().map(|map| &**map)),
         )
     }
 
-    /// Moves the start of a group in memory.
-    pub(crate) fn move_start(&mut self, group: GroupId, start: LogStart) -> bool {
+    /// Advances a group's log start in memory, and queues its record. Returns false if the group is
+    /// unknown or the start does not advance.
+    pub(crate) fn move_start/*>advance_log_start*/(&mut self, group: GroupId, start: LogStart) -> bool {
         let Some(state) = self.groups.get_mut(&group) else {
             return false;
         };
@@ -44,7 +46,8 @@ impl Core {
             return false;
         }
         state.start = start;
-        // A record names no start beyond the entries in frames, and those of a `memory` topic commit before their run.
+        // A group record limits its log start to the framed entries. Entries of a `memory` topic
+        // commit before their run, so send them to the journal first.
         if start.index > state.written().index || start.offset > state.written().next_offset {
             self.leave_bulk(group);
         }
@@ -60,12 +63,12 @@ impl Core {
     pub(crate) fn apply_flushed_start(&mut self, group: GroupId, start: LogStart) {
         // The group may have been removed meanwhile, and created again. Or a snapshot may have
         // moved its start further on.
-        let is_it = |g: &&mut Group| {
-            let between = g.flushed_start.index..=g.start.index;
+        let is_current = |g: &&mut Group| {
+            let indexes = g.flushed_start.index..=g.start.index;
             let offsets = g.flushed_start.offset..=g.start.offset;
-            between.contains(&start.index) && offsets.contains(&start.offset)
+            indexes.contains(&start.index) && offsets.contains(&start.offset)
         };
-        if let Some(state) = self.groups.get_mut(&group).filter(is_it) {
+        if let Some(state) = self.groups.get_mut(&group).filter(is_current) {
             state.flushed_start = start;
             state.segments.ask_to_trim();
             prune_terms(&mut state.terms, start);
@@ -73,7 +76,8 @@ impl Core {
         self.ask(group);
     }
 
-    /// Whether all of a group's newest segment lies below its start, and frees more than a loan costs.
+    /// Returns whether deleting the newest segment justifies a loan of journal headroom. The
+    /// segment must lie entirely below the log start, and be larger than the loan.
     pub(crate) fn is_worth_a_loan(&self, group: GroupId) -> bool {
         let (Ok(state), Some(bytes)) = (self.group(group), self.journal.loan_bytes()) else {
             return false;
@@ -87,41 +91,47 @@ impl Core {
 }
 
 impl Group {
+    /// Returns whether all entries through `last` lie below the flushed log start.
     pub(crate) fn is_below_start(&self, last: Position) -> bool {
         let start = self.flushed_start;
         last.index < start.index && last.next_offset <= start.offset
     }
 
-    /// Whether a process that ended may have left something below the start.
-    pub(crate) fn has_below_start(&self) -> bool {
+    /// Returns whether an earlier process may have left undeleted segments below the log start.
+    pub(crate) fn has_below_start/*>may_have_segments_below_start*/(&self) -> bool {
         let second = self.segments.list().get(1);
         let newest = self.segments.newest();
         second.is_some_and(|s| s.base_offset <= self.flushed_start.offset)
             || newest.is_some_and(|map| map.whole > 0 && self.is_below_start(map.settled))
     }
 
-    /// Segments that lie wholly below the start, but for the newest; and for the one before, if a
-    /// power loss may take the newest.
-    pub(crate) fn below_start(&self) -> Vec<SegmentMeta> {
-        let kept = 1 + usize::from(self.segments.is_unsure());
-        let older = self.segments.list().len().saturating_sub(kept);
+    /// Returns the segments that lie entirely below the flushed log start, and may be deleted.
+    ///
+    /// The newest segment is always kept. So is the one before it, if a power loss could still
+    /// remove the newest.
+    pub(crate) fn below_start/*>segments_below_start*/(&self) -> Vec<SegmentMeta> {
+        let kept_count = 1 + usize::from(self.segments.is_unsure());
+        let older_count = self.segments.list().len().saturating_sub(kept_count);
         let list = self.segments.list();
         let start = self.flushed_start;
         let begins_below = |next: &SegmentMeta| {
             next.base_offset <= start.offset
                 && next.end.is_some_and(|end| end.base_index <= start.index)
         };
-        let is_below = |at: &usize| match list[*at].end {
+        let is_below = |segment_index: &usize| match list[*segment_index].end {
             Some(end) => self.is_below_start(end.last),
-            None => list[at + 1..].iter().any(begins_below),
+            // The segment's end is not known, but the beginning of any later segment bounds it.
+            None => list[segment_index + 1..].iter().any(begins_below),
         };
-        (0..older).take_while(is_below).map(|at| list[at]).collect()
+        (0..older_count).take_while(is_below).map(|segment_index| list[segment_index]).collect()
     }
 
-    fn start_at(
+    /// Computes the log start at which `offset` is the first readable record. The marks of `map`
+    /// give a closer index within its segment. See [`crate::Log::start_at`].
+    fn start_at/*>log_start_for*/(
         &self,
         offset: Offset,
-        upto: LogIndex,
+        index_max: LogIndex,
         map: Option<&SegmentMap>,
     ) -> Option<LogStart> {
         let last = self.last();
@@ -133,7 +143,7 @@ impl Group {
         } else {
             self.index_before(offset, map)
         };
-        let index = index.min(upto);
+        let index = index.min(index_max);
         if index <= self.start.index {
             return Some(LogStart {
                 offset,
@@ -153,17 +163,18 @@ impl Group {
         })
     }
 
-    /// An index at or before that of the entry with the record `offset`.
-    fn index_before(&self, offset: Offset, map: Option<&SegmentMap>) -> LogIndex {
+    /// Returns an index at or before the entry that contains `offset`, as close as is known without
+    /// a disk read.
+    fn index_before/*>index_at_or_before*/(&self, offset: Offset, map: Option<&SegmentMap>) -> LogIndex {
         let in_memory = self
             .tail
             .front()
             .is_some_and(|t| t.entry.base_offset <= offset);
         if in_memory {
-            let at = self.tail.partition_point(|t| t.entry.next_offset <= offset);
+            let tail_index = self.tail.partition_point(|t| t.entry.next_offset <= offset);
             return self
                 .tail
-                .get(at)
+                .get(tail_index)
                 .map_or(self.start.index, |t| t.entry.index);
         }
         if let Some(map) = map
@@ -171,16 +182,16 @@ impl Group {
         {
             return map
                 .mark_for_offset(offset)
-                .map_or(map.base_index, |m| m.index);
+                .map_or(map.base_index, |mark| mark.index);
         }
         let list = self.segments.list();
         let older = list.partition_point(|s| s.base_offset <= offset);
-        if let Some(own) = self
+        if let Some(bounds) = self
             .segments
             .holding(offset)
             .and_then(|segment| segment.end)
         {
-            return own.base_index;
+            return bounds.base_index;
         }
         let ends = list.iter().take(older.saturating_sub(1));
 

@@ -1,7 +1,8 @@
-//! All that a core's log has in memory, and the [`Log`](handle::Log) through which tasks reach it.
+//! The in-memory state of a core's log, and the [`Log`](handle::Log) through which tasks reach it.
 //!
-//! Owns the groups, the memory budget, the disk's status, and the queues of background work. It does no I/O. A task
-//! takes an owned plan from here, does its I/O, and comes back to apply the result.
+//! Owns the groups, the memory budget, the disk's status, and the queues of background work. It
+//! does no I/O. A task takes an owned plan from here, does its I/O, and comes back to apply the
+//! result.
 
 mod admission;
 pub(crate) mod bulk;
@@ -20,7 +21,7 @@ pub(crate) mod handle;
 pub(crate) mod holds;
 mod lifecycle;
 pub(crate) mod load;
-mod loan;
+mod loan/*>compaction_delay*/;
 mod log_start;
 mod overtaking;
 pub(crate) mod placed;

@@ -1,6 +1,7 @@
-//! On a disk that takes nothing, the metadata, votes and log starts overtake the batches that wait for the journal.
+//! Lets the metadata, votes and log starts overtake queued batches when the disk is exhausted.
 //!
-//! Those batches wait for space, and only a deletion or a log start can free some. Items of one group keep their order.
+//! The batches wait for space, and only a deletion or a new log start can free some. Items of one
+//! group keep their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,24 +13,26 @@ use crate::journal::headroom::Purpose;
 use crate::journal::intake::Item;
 
 impl Core {
-    /// Moves what may use the journal's headroom into the next frame. True if anything has left the backlog.
-    pub(crate) fn overtake(&mut self) -> bool {
+    /// On an exhausted disk, moves the items that may use the journal's headroom into the open
+    /// frame. Returns true if any item has left the backlog.
+    pub(crate) fn overtake/*>overtake_backlog*/(&mut self) -> bool {
         if !self.disk.is_exhausted() || self.journal.has_carried() {
             return false;
         }
         let backlog = self.journal.take_backlog();
-        // Each group goes as far as its last item that is no batch.
-        let mut ends = BTreeMap::new();
-        for (at, item) in backlog.iter().enumerate() {
+        // Each group advances through its last item that is not a batch.
+        let mut last_urgent = BTreeMap::new();
+        for (position, item) in backlog.iter().enumerate() {
             if let Some((group, Purpose::Metadata | Purpose::Control)) = self.purpose(item) {
-                ends.insert(group, at);
+                last_urgent.insert(group, position);
             }
         }
+        // Once an item does not fit, the later items of its group must wait too.
         let mut stopped = BTreeSet::new();
         let mut has_moved = false;
-        for (at, item) in backlog.into_iter().enumerate() {
-            let may_go = |group| !stopped.contains(&group) && ends.get(&group) >= Some(&at);
-            let Some((group, purpose)) = self.purpose(&item).filter(|(group, _)| may_go(*group))
+        for (position, item) in backlog.into_iter().enumerate() {
+            let may_overtake = |group| !stopped.contains(&group) && last_urgent.get(&group) >= Some(&position);
+            let Some((group, purpose)) = self.purpose(&item).filter(|(group, _)| may_overtake(*group))
             else {
                 self.journal.enqueue(item);
                 continue;
@@ -45,7 +48,8 @@ impl Core {
         has_moved
     }
 
-    /// Whether even what frees space waits for space.
+    /// Returns whether the headroom is used up, so that even the writes that would free space are
+    /// blocked.
     pub(super) fn lacks_headroom(&self) -> bool {
         let last = self
             .groups
@@ -56,8 +60,8 @@ impl Core {
         self.disk.is_exhausted() && self.journal.is_blocked() && waits
     }
 
-    /// None for an item that belongs to no group.
-    fn purpose(&self, item: &Item) -> Option<(GroupId, Purpose)> {
+    /// Returns an item's group and its priority for headroom, or None if it belongs to no group.
+    fn purpose/*>headroom_use*/(&self, item: &Item) -> Option<(GroupId, Purpose)> {
         let (group, is_batch) = match item {
             Item::Barrier(_) => return None,
             Item::Record { group, .. } | Item::GroupBarrier(group, _) => (*group, false),
@@ -67,11 +71,13 @@ impl Core {
                 (group, tail.is_none_or(|t| t.entry.kind == EntryKind::Batch))
             }
         };
-        let purpose = match is_batch {
-            _ if group == GroupId::METADATA => Purpose::Metadata,
-            true => Purpose::Records,
-            false => Purpose::Control,
-        };
+                let purpose = if group == GroupId::METADATA {
+                    Purpose::Metadata
+                } else if is_batch {
+                    Purpose::Records
+                } else {
+                    Purpose::Control
+                };
         Some((group, purpose))
     }
 }

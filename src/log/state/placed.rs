@@ -18,33 +18,36 @@ use crate::journal::reference::{Place, Stored};
 use crate::segment::files::Folder;
 use crate::segment::map::SegmentMap;
 
-/// Small batches are read and written together, up to about this.
-const PIECE_BYTES: u64 = 256 << 10;
+/// The size up to which adjacent small batches are combined into one read or write.
+const PIECE_BYTES/*>PIECE_BYTES_MAX*/: u64 = 256 << 10;
 
-/// The placed entries of a group, at least one, and the map behind which they lie.
-pub(crate) struct Placed {
-    pub folder: Folder,
+/// The unsettled batches that bulk runs have written to a group's newest segment. There is at least
+/// one.
+pub(crate) struct Placed/*>PlacedBatches*/ {
+    pub folder/*>dir*/: Folder,
+    /// The map of the segment. The batches follow the bytes that it covers.
     pub map: Arc<SegmentMap>,
     pub entries: Vec<(Entry, Place)>,
 }
 
 impl Placed {
-    pub(crate) fn path(&self) -> PathBuf {
+    pub(crate) fn path/*>segment_path*/(&self) -> PathBuf {
         self.folder.segment_of(&self.map)
     }
 
-    /// What memory knows of the file behind the map's bytes: positions, and the parts that belong there.
-    pub(crate) fn pieces(&self) -> Vec<(Range<u64>, Vec<Bytes>)> {
-        let places = self.entries.iter().map(|(_, place)| place);
-        let in_file = places.filter(|place| place.written > place.position);
-        let end = in_file.map(|place| place.written).max().unwrap_or(0);
-        let known = self
+    /// Returns what the file should contain past the map's bytes, as byte ranges with their data.
+    /// Lost batches are left out.
+    pub(crate) fn pieces/*>expected_contents*/(&self) -> Vec<(Range<u64>, Vec<Bytes>)> {
+        let locations = self.entries.iter().map(|(_, location)| location);
+        let in_file = locations.filter(|location| location.written > location.position);
+        let end = in_file.map(|location| location.written).max().unwrap_or(0);
+        let in_memory = self
             .entries
             .iter()
             .filter(|(_, p)| p.stored != Stored::Lost);
-        let known = known.map(|(entry, place)| (place.position, &entry.data));
+        let in_memory = in_memory.map(|(entry, location)| (location.position, &entry.data));
         let mut pieces: Vec<(Range<u64>, Vec<Bytes>)> = Vec::new();
-        for (from, data) in [(self.map.bytes, &self.map.tail)].into_iter().chain(known) {
+        for (from, data) in [(self.map.bytes, &self.map.tail)].into_iter().chain(in_memory) {
             let to = end.min(from + count(data.len()));
             if to <= from {
                 continue;
@@ -63,31 +66,34 @@ impl Placed {
 }
 
 impl Group {
-    /// The first unsettled entries, as far as they are placed.
-    pub(crate) fn placed(&self) -> impl Iterator<Item = (&Entry, Place)> {
+    /// Returns the leading unsettled entries that are already in the segment, with their locations.
+    pub(crate) fn placed/*>placed_entries*/(&self) -> impl Iterator<Item = (&Entry, Place)> {
         let unsettled = self.tail.range(self.place(self.settled.index.next())..);
         unsettled.map_while(|t| Some((&t.entry, t.place?)))
     }
 
-    /// Whether the newest segment's file is to be written again from memory.
+    /// Returns whether placed batches are corrupt in the file, and must be rewritten from memory.
     pub(crate) fn has_stale_batches(&self) -> bool {
         self.placed()
-            .any(|(_, place)| place.stored == Stored::Stale)
+            .any(|(_, location)| location.stored == Stored::Stale)
     }
 
-    /// Whether the group is corrupt, and only by placed batches.
+    /// Returns whether the group is corrupt, and only because placed batches are lost.
     pub(crate) fn has_corrupt_batches(&self) -> bool {
         !self.corruption.is_empty() && self.placed().any(|(_, p)| p.stored == Stored::Lost)
     }
 
-    /// Whether the journal may have the only durable copy of something that the newest files should have.
+    /// Returns whether the newest segment or map must be rewritten and flushed, because the journal
+    /// may have the only durable copy of some of their data.
     pub(crate) fn needs_reflush(&self) -> bool {
         self.segments.is_unsure() || self.has_stale_batches()
     }
 }
 
 impl Core {
-    pub(crate) fn placed(&self, group: GroupId) -> Option<Placed> {
+    /// Returns a group's placed batches, if they directly follow the settled bytes of its unsealed
+    /// newest segment.
+    pub(crate) fn placed/*>placed_batches*/(&self, group: GroupId) -> Option<Placed> {
         let state = self.group(group).ok()?;
         let map = state.segments.newest().cloned().filter(|map| !map.sealed)?;
         let (_, first) = state.placed().next()?;
@@ -95,7 +101,7 @@ impl Core {
             .placed()
             .take_while(|(_, p)| p.base_offset == map.base_offset);
         let entries = entries
-            .map(|(entry, place)| (entry.clone(), place))
+            .map(|(entry, location)| (entry.clone(), location))
             .collect();
         ((first.base_offset, first.position) == (map.base_offset, map.whole)).then(|| Placed {
             folder: state.segments.folder(),
@@ -104,8 +110,9 @@ impl Core {
         })
     }
 
-    /// Notes what the file has of those entries that were not lost, unless they were cut off since.
-    pub(crate) fn note_stored(&mut self, placed: &Placed, stored: Stored) {
+    /// Records the condition of these batches in the file. Skips batches that are lost or were
+    /// truncated meanwhile.
+    pub(crate) fn note_stored/*>set_placed_condition*/(&mut self, placed: &Placed, condition: Stored) {
         let Some(state) = self.groups.get_mut(&placed.map.group) else {
             return;
         };
@@ -114,18 +121,18 @@ impl Core {
             .iter()
             .filter(|(_, p)| p.stored != Stored::Lost)
         {
-            let at = state.place(entry.index);
-            if let Some(tail) = state.tail.get_mut(at)
+            let tail_index = state.place(entry.index);
+            if let Some(tail) = state.tail.get_mut(tail_index)
                 && (tail.entry.index, tail.entry.term) == (entry.index, entry.term)
-                && let Some(place) = &mut tail.place
+                && let Some(location) = &mut tail.place
             {
-                place.stored = stored;
+                location.stored = condition;
             }
         }
     }
 
-    /// The group takes appends again, and the settler looks at it.
-    fn end_corruption(&mut self, group: GroupId) {
+    /// Clears a group's corruption so that it accepts appends again, and queues it for the settler.
+    fn end_corruption/*>clear_corruption*/(&mut self, group: GroupId) {
         if let Some(state) = self.groups.get_mut(&group) {
             state.corruption.clear();
             let commit = state.hard_state.commit;
@@ -134,25 +141,27 @@ impl Core {
         }
     }
 
-    /// Puts verified copies in the place of a group's corrupt batches. The settler writes them.
+    /// Replaces a group's corrupt batches in memory with verified copies. The settler writes them
+    /// to the file.
     pub(crate) fn restore_batches(&mut self, group: GroupId, entries: &[Entry]) {
-        let state = self.groups.get_mut(&group).expect("it has corrupt batches");
+        let state = self.groups.get_mut(&group).expect("the group to repair exists");
         for entry in entries {
-            let at = state.place(entry.index);
-            let tail = &mut state.tail[at];
-            let stored = Stored::Stale;
+            let tail_index = state.place(entry.index);
+            let tail = &mut state.tail[tail_index];
+            let condition = Stored::Stale;
             tail.entry.data = entry.data.clone();
-            tail.place = tail.place.map(|place| Place { stored, ..place });
+            tail.place = tail.place.map(|location| Place { stored: condition, ..location });
         }
         self.end_corruption(group);
     }
 
-    /// Applies a durable map that covers a group's corrupt batches, of which `last` is the last.
+    /// Applies a durable map that settles a group's corrupt batches through the index `last`, and
+    /// reopens the group for appends.
     pub(crate) fn apply_given_up_batches(&mut self, hold: &Hold, map: SegmentMap, last: LogIndex) {
         let group = hold.group();
         self.commit(group.into(), last);
         self.apply_cycle(group, map);
-        // Memory has zeros in the place of the batches.
+        // Memory has zeros instead of the batches, and must not serve them.
         self.evict_group(group, last);
         if let Some(state) = self.groups.get_mut(&group) {
             state.segments.roll_corrupt();

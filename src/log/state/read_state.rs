@@ -1,4 +1,4 @@
-//! What a group remembers between two reads of its segments.
+//! The state that a group keeps between two reads of its segments.
 
 use corelog_base::{LogIndex, Offset};
 
@@ -23,12 +23,13 @@ impl ReadState {
         }
     }
 
-    /// Whether a read of batches at `from` continues the previous one, so that read-ahead pays off.
+    /// Returns whether a read of batches at `from` continues the previous one, so that read-ahead
+    /// pays off.
     pub(crate) fn continues_batches(&self, from: Offset) -> bool {
         self.next_offset == from
     }
 
-    /// Whether a read of entries at `from` continues the previous one.
+    /// Returns whether a read of entries at `from` continues the previous one.
     pub(crate) fn continues_entries(&self, from: LogIndex) -> bool {
         self.next_index == from
     }
@@ -49,7 +50,8 @@ impl ReadState {
         !std::mem::replace(&mut self.is_loading_ends, true)
     }
 
-    /// Gives up that claim. There may be none, if the group was removed and created again.
+    /// Releases the claim on loading segment ends. There may be none, if the group was removed and
+    /// created again.
     pub(crate) fn finish_loading_ends(&mut self) {
         self.is_loading_ends = false;
     }

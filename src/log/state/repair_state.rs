@@ -1,4 +1,4 @@
-//! What a group remembers between two steps of a repair. None of it is stored on disk.
+//! The state that a group keeps between two steps of a repair. None of it is stored on disk.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -22,28 +22,28 @@ pub(crate) struct RepairState {
     /// The segments received for the next snapshot. None unless a copy has begun.
     copy: Option<CopiedSegments>,
     /// The log from before the last snapshot may still be on disk, to repair other replicas.
-    may_have_former: bool,
+    may_have_former/*>may_have_former_log*/: bool,
 }
 
 /// Sealed segments of another replica, which are durable beside a group's directory.
 #[derive(Default)]
 pub(super) struct CopiedSegments {
-    /// Ascending, without a gap.
+    /// The segments in ascending order, without a gap.
     pub list: Vec<SegmentMeta>,
     /// Every term since the log start, from the map of the last segment.
     pub terms: Vec<TermStart>,
     /// The term of the entry before the first segment, if that segment's map has it.
     pub term_before: Option<Term>,
     /// Compaction has processed every record below this offset.
-    pub clean: Offset,
+    pub clean/*>clean_end*/: Offset,
 }
 
 impl RepairState {
     /// Returns the state of a log that startup has found, or that a snapshot has begun.
-    pub(crate) fn new(unreported_missing: Vec<Range<Offset>>, may_have_former: bool) -> Self {
+    pub(crate) fn new(unreported_missing: Vec<Range<Offset>>, may_have_former_log: bool) -> Self {
         Self {
             unreported_missing,
-            may_have_former,
+            may_have_former: may_have_former_log,
             ..Self::default()
         }
     }
@@ -73,20 +73,20 @@ impl RepairState {
         self.lost_aside_files.remove(&name);
     }
 
-    /// Whether an aside file named `from` or higher is known to be missing or corrupt.
+    /// Returns whether an aside file named `from` or higher is known to be missing or corrupt.
     pub(super) fn has_lost_aside_from(&self, from: Offset) -> bool {
         self.lost_aside_files
             .last()
             .is_some_and(|name| *name >= from)
     }
 
-    /// Whether the log from before the last snapshot is still kept for other replicas.
-    pub(crate) fn may_have_former(&self) -> bool {
+    /// Returns whether the log from before the last snapshot is still kept for other replicas.
+    pub(crate) fn may_have_former/*>may_have_former_log*/(&self) -> bool {
         self.may_have_former
     }
 
     /// Stops keeping the former log. Returns whether there may be one to set aside.
-    pub(super) fn release_former(&mut self) -> bool {
+    pub(super) fn release_former/*>release_former_log*/(&mut self) -> bool {
         std::mem::take(&mut self.may_have_former)
     }
 

@@ -10,44 +10,50 @@ use crate::segment::map::SegmentMap;
 use crate::{CoreStats, Error, Event, Kind, Log};
 
 impl Log {
-    /// Tells the broker of offsets for which the disk gives nothing, unless the segment went meanwhile.
-    /// A group that is being removed still lists its segments after their files are gone.
+    /// Reports offsets that the disk cannot read to the broker, unless their segment was deleted
+    /// meanwhile.
     pub(crate) fn report_unreadable(&self, map: &SegmentMap, range: Range<Offset>) {
         let group = map.group;
-        self.with(|c| {
-            if c.has(map) && c.group(group).is_ok() {
-                c.events.push(Event::Unreadable { group, range });
+        self.with(|core| {
+            // A group that is being removed still lists its segments after their files are gone.
+            if core.has(map) && core.group(group).is_ok() {
+                core.events.push(Event::Unreadable { group, range });
             }
         });
         self.wake.events.notify();
     }
 
-    /// A segment is there, and nobody can read it without its map. Tells the broker.
-    pub(crate) fn lost_map(&self, group: GroupId, base_offset: Offset) -> Error {
-        let next = self.with(|c| c.groups.get(&group)?.segments.after(base_offset));
+    /// Reports a segment whose map is lost to the broker as unreadable, and returns the `Corrupt`
+    /// error for its offsets.
+    pub(crate) fn lost_map/*>report_lost_map*/(&self, group: GroupId, base_offset: Offset) -> Error {
+        let next = self.with(|core| core.groups.get(&group)?.segments.after(base_offset));
         let range = base_offset..next.unwrap_or(Offset(i64::MAX));
         if self.has_segment(group, base_offset) {
             let range = range.clone();
-            self.with(|c| c.events.push(Event::Unreadable { group, range }));
+            self.with(|core| core.events.push(Event::Unreadable { group, range }));
             self.wake.events.notify();
         }
         Error::corrupt("read segment map", group, range)
     }
 
-    /// Tells the broker of corruption that a read has found.
+    /// Reports a `Corrupt` error to the broker. Other errors are ignored.
     pub(crate) fn report_corruption(&self, error: &Error) {
         if let (Kind::Corrupt, Some(group), Some(range)) = (error.kind, error.group, &error.range) {
             let range = range.clone();
-            self.with(|c| c.events.push(Event::Corrupt { group, range }));
+            self.with(|core| core.events.push(Event::Corrupt { group, range }));
             self.wake.events.notify();
         }
     }
 
-    /// No segment has the offset, though one behind it is there. `OutOfRange` if none is to have it: the
-    /// log was replaced by a snapshot while it was read.
-    pub(crate) fn lost_behind(&self, group: GroupId, offset: Offset) -> Result<Error, Error> {
-        let next = self.with(|c| {
-            let state = c.group(group)?;
+    /// Reports that no segment contains the settled `offset`, and returns the `Corrupt` error for
+    /// the gap.
+    ///
+    /// # Errors
+    /// `OutOfRange` if the offset is not settled, because a snapshot replaced the log during the
+    /// read. `NoSuchGroup`.
+    pub(crate) fn lost_behind/*>report_missing_segment*/(&self, group: GroupId, offset: Offset) -> Result<Error, Error> {
+        let next = self.with(|core| {
+            let state = core.group(group)?;
             if offset >= state.settled.next_offset {
                 return Err(Error::new(Kind::OutOfRange, "find segment").group(group));
             }
@@ -59,21 +65,24 @@ impl Log {
         Ok(error)
     }
 
-    /// False once it was trimmed away, or its group is being removed: what a read of it says does not count.
+    /// Returns whether a segment still exists, and its group is not being removed. If not, errors
+    /// from reading it don't count.
     pub(crate) fn has_segment(&self, group: GroupId, base_offset: Offset) -> bool {
-        self.with(|c| {
-            let state = c.group(group);
+        self.with(|core| {
+            let state = core.group(group);
             state.is_ok_and(|state| state.segments.find(base_offset).is_some())
         })
     }
 
-    pub(crate) fn note_kept(&self, topic: TopicId) {
-        self.with(|c| c.kept.insert(topic));
+    /// Records that a log of this topic was set aside, for [`Log::take_kept_topics`].
+    pub(crate) fn note_kept/*>report_kept_log*/(&self, topic: TopicId) {
+        self.with(|core| core.kept.insert(topic));
     }
 
-    /// The name of its folder, until the owner has told a better one.
-    pub(crate) fn name(&self, group: GroupId) -> String {
-        self.with(|c| match c.groups.get(&group) {
+    /// Returns the group's name for log lines. That is the name of its directory until the owner
+    /// sets a better one.
+    pub(crate) fn name/*>group_name*/(&self, group: GroupId) -> String {
+        self.with(|core| match core.groups.get(&group) {
             _ if group == GroupId::METADATA => "metadata".to_owned(),
             Some(state) => match &state.name {
                 Some(name) => name.to_string(),
@@ -83,14 +92,14 @@ impl Log {
         })
     }
 
-    /// What follows from a failed write: a wait for space, or the fence.
-    pub(crate) fn failed(&self, what: &str, error: &Error) {
-        self.with(|c| {
+    /// Handles a failed write: stalls settling if the disk is full, and otherwise fences the log.
+    pub(crate) fn failed/*>handle_write_error*/(&self, operation: &str, error: &Error) {
+        self.with(|core| {
             if error.kind == Kind::DiskFull {
-                c.note_full(what, error);
-                c.disk.settle_stalled = true;
+                core.note_full(operation, error);
+                core.disk.settle_stalled = true;
             } else {
-                c.fence(format!("{what}: {error}"));
+                core.fence(format!("{operation}: {error}"));
             }
         });
         self.wake.events.notify();
@@ -99,8 +108,8 @@ impl Log {
 }
 
 impl Core {
-    /// Tells the broker what the start has missed of segments.
-    pub(crate) fn tell_missing(&mut self) {
+    /// Reports the offsets whose segment data were missing at startup to the broker.
+    pub(crate) fn tell_missing/*>report_missing_at_startup*/(&mut self) {
         let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();
         ids.sort_unstable();
         for group in ids {
@@ -110,8 +119,8 @@ impl Core {
             let first = state.missing_first();
             let missing = state.repair.take_unreported_missing();
             let missing = first.into_iter().chain(missing);
-            let told = missing.map(|range| Event::Unreadable { group, range });
-            self.events.extend(told);
+            let events = missing.map(|range| Event::Unreadable { group, range });
+            self.events.extend(events);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Which groups are due to be settled, and in which order.
+//! Decides which groups are due to be settled, and in which order.
 
 use std::collections::VecDeque;
 
@@ -8,50 +8,58 @@ use super::core::Core;
 use super::group::Group;
 use super::holds::Hold;
 
-/// Groups that are settled at the same time: their flushes share the file system's commits.
+/// The maximum number of groups that are settled at the same time. Their flushes share the file
+/// system's commits.
 const JOBS_MAX: usize = 16;
 
-/// While memory is short, one of so many groups is asked for at a time.
-const WAVES: usize = 8;
+/// The number of waves in which groups are settled while memory is short. Each wave queues that
+/// fraction of all groups.
+const WAVES/*>PRESSURE_WAVES*/: usize = 8;
 
-/// While memory is short, the settler looks for such groups each time that 1/64 of the budget was filled.
-const LOOKS: u64 = 64;
+/// While memory is short, the settler scans for the largest groups whenever another budget divided
+/// by this has filled.
+const LOOKS/*>SCANS_PER_BUDGET*/: u64 = 64;
 
 /// The groups that wait for the settler.
 #[derive(Default)]
 pub(super) struct SettleQueue {
-    /// Each group once, in the order in which they became due.
+    /// The due groups, each listed once, in the order in which they are settled.
     due: VecDeque<GroupId>,
-    /// The core's unsettled bytes when the settler last looked for the largest groups.
-    looked_at_bytes: u64,
+    /// The core's unsettled bytes when the settler last scanned for the largest groups.
+    looked_at_bytes/*>bytes_at_last_scan*/: u64,
 }
 
 impl Group {
+    /// Returns whether enough is committed for a settle cycle, or bulk writes wait for one.
     pub(super) fn is_due_to_settle(&self, id: GroupId, settle_bytes: u64) -> bool {
         self.has_cycle(id, settle_bytes) || self.is_bulk_blocked()
     }
 
-    /// Whether the next cycle is part of a stream that goes around the journal. It writes only a
-    /// map, or it clears the way for runs, so pacing it would gain nothing.
+    /// Returns whether the next settle cycle serves a stream of bulk writes. Such a cycle writes
+    /// only a map or unblocks runs, so pacing it would gain nothing.
     pub(crate) fn settles_for_runs(&self) -> bool {
         self.is_first_placed() || self.is_bulk_blocked()
     }
 
-    /// Whether enough is committed for a cycle. Partitions and replicas that get the same load would be due together, and
-    /// a producer would wait for all of them. So each cycle comes early, by up to a quarter.
-    fn has_cycle(&self, id: GroupId, bytes_max: u64) -> bool {
-        let chance = Random::new(id.0 << 32 ^ self.journaled.record_sequence).next_u64() >> 56;
-        let early = bytes_max - bytes_max / 1024 * chance;
+    /// Returns whether enough is committed for a settle cycle.
+    ///
+    /// Partitions and replicas with the same load would be due together, and a producer would wait
+    /// for all of them. So each cycle comes early, by a random amount of up to a quarter.
+    fn has_cycle/*>has_enough_to_settle*/(&self, id: GroupId, bytes_max: u64) -> bool {
+        // The top byte is below 256, which is a quarter of 1024. The seed changes with each group
+        // record, and so with each cycle.
+        let jitter = Random::new(id.0 << 32 ^ self.journaled.record_sequence).next_u64() >> 56;
+        let early_bytes = bytes_max - bytes_max / 1024 * jitter;
         // A cycle of placed batches writes no data, and need not come early.
         self.settleable_bytes >= bytes_max.min(self.config.segment_bytes_max)
-            || self.settleable_bytes >= early && !self.is_first_placed()
+            || self.settleable_bytes >= early_bytes && !self.is_first_placed()
     }
 }
 
 impl Core {
-    /// Puts a group into the queue, once. What goes around the journal comes first: much memory
-    /// comes free by one record in a map.
-    pub(crate) fn ask(&mut self, group: GroupId) {
+    /// Queues a group for the settler, unless it is queued already. Groups with placed entries go
+    /// first, because one map record frees much memory.
+    pub(crate) fn ask/*>request_settle*/(&mut self, group: GroupId) {
         if let Some(state) = self.groups.get_mut(&group)
             && !state.is_queued
         {
@@ -64,18 +72,19 @@ impl Core {
         }
     }
 
-    /// The next group that is due and free, among those that `may_start`.
-    pub(crate) fn pop_due(&mut self, may_start: impl Fn(&Group) -> bool) -> Option<Hold> {
+    /// Dequeues the next group to settle that is not held and passes `may_start`, and takes its
+    /// hold.
+    pub(crate) fn pop_due/*>hold_next_due*/(&mut self, may_start: impl Fn(&Group) -> bool) -> Option<Hold> {
         if self.disk.is_fenced() || self.disk.is_settle_stalled() || self.busy.len() >= JOBS_MAX {
             return None;
         }
-        let mut at = 0;
-        while let Some(group) = self.settle_queue.due.get(at).copied() {
+        let mut position = 0;
+        while let Some(group) = self.settle_queue.due.get(position).copied() {
             if self.busy.contains_key(&group) || !self.groups.get(&group).is_none_or(&may_start) {
-                at += 1;
+                position += 1;
                 continue;
             }
-            self.settle_queue.due.remove(at);
+            self.settle_queue.due.remove(position);
             if let Some(state) = self.groups.get_mut(&group) {
                 state.is_queued = false;
                 return self.take(group);
@@ -84,10 +93,11 @@ impl Core {
         None
     }
 
-    /// Asks for the groups with the most to settle, while memory is short. Not for all that have
-    /// much: groups that are written to alike would be due together, again and again, and producers
-    /// would wait for one great wave of flushes rather than have some all the time.
-    pub(crate) fn ask_under_pressure(&mut self) {
+    /// Queues the groups with the most to settle, if memory is short and the queue is empty.
+    ///
+    /// Only a fraction of the groups is queued. Otherwise groups with equal load would always be
+    /// due together, and producers would wait for one great wave of flushes.
+    pub(crate) fn ask_under_pressure/*>request_settle_of_largest*/(&mut self) {
         if !self.settle_queue.due.is_empty() {
             return;
         }
@@ -96,45 +106,50 @@ impl Core {
             return;
         }
         let block = u64::from(self.block);
-        let mut large = self.settleable(|group| group.settleable_bytes > block);
-        if large.is_empty() && self.memory.pressure {
-            large = self.settleable(|group| group.settleable_bytes > 0);
+        let mut candidates = self.settleable(|group| group.settleable_bytes > block);
+        if candidates.is_empty() && self.memory.pressure {
+            candidates = self.settleable(|group| group.settleable_bytes > 0);
         }
-        // Entries without records take memory, too. A batch as large as the budget waits for the last one.
-        if large.is_empty() && self.memory.pressure {
-            large = self.settleable(|group| group.committed > group.settled.index);
+        // Entries without records take memory too. A batch as large as the budget waits until the
+        // last of them is settled.
+        if candidates.is_empty() && self.memory.pressure {
+            candidates = self.settleable(|group| group.committed > group.settled.index);
         }
-        large.sort_unstable_by(|a, b| b.cmp(a));
-        large.truncate((self.groups.len() / WAVES).max(2 * JOBS_MAX));
-        for (_, group) in large {
+        candidates.sort_unstable_by(|a, b| b.cmp(a));
+        candidates.truncate((self.groups.len() / WAVES).max(2 * JOBS_MAX));
+        for (_, group) in candidates {
             self.ask(group);
         }
     }
 
-    /// Groups that nobody works on, with something to settle that is worth it.
-    fn settleable(&self, is_worth_it: impl Fn(&Group) -> bool) -> Vec<(u64, GroupId)> {
+    /// Returns the groups that are not held and pass `is_worthwhile`, each with its bytes to
+    /// settle.
+    fn settleable/*>settle_candidates*/(&self, is_worthwhile: impl Fn(&Group) -> bool) -> Vec<(u64, GroupId)> {
         let groups = self.groups.iter();
         groups
-            .filter(|(id, group)| is_worth_it(group) && !self.busy.contains_key(id))
+            .filter(|(id, group)| is_worthwhile(group) && !self.busy.contains_key(id))
             .map(|(id, group)| (group.settleable_bytes, *id))
             .collect()
     }
 
-    fn settles_from_bytes(&self) -> u64 {
+    /// Returns the core's unsettled bytes from which the largest groups are settled early.
+    fn settles_from_bytes/*>early_settle_threshold_bytes*/(&self) -> u64 {
         self.options.unsettled_bytes_max / 2
     }
 
-    /// Whether the settler, which may sleep, would find work by `ask_under_pressure`. Not at each
-    /// commit: it looks at all groups, so only when there is a good deal more than the last time.
-    pub(crate) fn is_to_look(&self) -> bool {
+    /// Returns whether the settler should be woken to call [`Core::ask_under_pressure`].
+    ///
+    /// That call scans all groups, which is too costly for each commit. So without memory pressure,
+    /// the unsettled bytes must have grown well past the last scan.
+    pub(crate) fn is_to_look/*>is_settle_scan_due*/(&self) -> bool {
         let memory = &self.memory;
-        let more = self.settle_queue.looked_at_bytes + self.options.unsettled_bytes_max / LOOKS;
-        let much = memory.unsettled_bytes >= self.settles_from_bytes().max(more);
-        (much || memory.pressure) && self.settle_queue.due.is_empty() && self.busy.len() < JOBS_MAX
+        let next_scan_bytes = self.settle_queue.looked_at_bytes + self.options.unsettled_bytes_max / LOOKS;
+        let has_grown = memory.unsettled_bytes >= self.settles_from_bytes().max(next_scan_bytes);
+        (has_grown || memory.pressure) && self.settle_queue.due.is_empty() && self.busy.len() < JOBS_MAX
     }
 
-    /// Takes up the work that stopped for lack of space.
-    pub(super) fn ask_large(&mut self) {
+    /// Queues the groups that are due to be settled or trimmed, after a stall for lack of space.
+    pub(super) fn ask_large/*>resume_stalled_settling*/(&mut self) {
         let limit = self.options.settle_bytes;
         let groups = self.groups.iter();
         let mut due: Vec<GroupId> = groups
@@ -147,9 +162,9 @@ impl Core {
         }
     }
 
-    /// A frame is flushed that says something of a group of which entries were cut off: settling may
-    /// have waited for it. True if the group is due now.
-    pub(crate) fn cut_is_said(&mut self, group: GroupId) -> bool {
+    /// Clears a group's pending truncation if it is flushed, and queues the group, since settling
+    /// may have waited for that. Returns true if it did.
+    pub(crate) fn cut_is_said/*>complete_truncation*/(&mut self, group: GroupId) -> bool {
         let flushed_through = self.journal.flushed_through();
         let state = self.groups.get_mut(&group);
         let Some(state) = state.filter(|g| !g.needs_cut_off(flushed_through)) else {
@@ -160,8 +175,8 @@ impl Core {
         true
     }
 
-    /// The committed and unsettled bytes of the groups that are queued or held.
-    pub(crate) fn due_bytes(&self) -> u64 {
+    /// Returns the committed and unsettled bytes of the groups that are queued or held.
+    pub(crate) fn due_bytes/*>settle_backlog_bytes*/(&self) -> u64 {
         let queued = self
             .settle_queue
             .due
@@ -173,8 +188,8 @@ impl Core {
         groups.map(|group| group.settleable_bytes).sum()
     }
 
-    /// How many groups wait to be settled.
-    pub(crate) fn due_count(&self) -> usize {
+    /// Returns the number of groups that wait to be settled.
+    pub(crate) fn due_count/*>settle_queue_len*/(&self) -> usize {
         self.settle_queue.due.len()
     }
 }

@@ -20,13 +20,15 @@ use crate::segment::map::{SegmentMap, term_at};
 use crate::segment::meta::SegmentMeta;
 use crate::{Checkpoint, Error, Kind, Position, TermStart};
 
-/// Where a log begins, and what is known as of there.
-pub(crate) struct Snapshot {
+/// The point at which a rebuilt log begins, with the group's state as of that point.
+pub(crate) struct Snapshot/*>LogSnapshot*/ {
     start: LogStart,
+    /// The base offset of the new log's first entry.
     next_offset: Offset,
     hard_state: HardState,
+    /// The opaque state of producers as of the entry before the start.
     checkpoint: Option<Bytes>,
-    /// What there is below the start's index.
+    /// The copied segments, which hold the records below the start's index.
     copied: CopiedSegments,
 }
 
@@ -58,8 +60,8 @@ impl Snapshot {
         !self.copied.list.is_empty()
     }
 
-    /// The end of what is not there any more.
-    fn settled(&self) -> Position {
+    /// Returns the position of the last entry that the snapshot covers.
+    fn settled/*>last_included*/(&self) -> Position {
         Position {
             index: LogIndex(self.start.index.0 - 1),
             term: self.start.term_before,
@@ -67,14 +69,15 @@ impl Snapshot {
         }
     }
 
-    /// Whether the log begins where what was copied ends.
+    /// Returns whether the new log begins exactly where the copied segments end, if there are any.
     pub(crate) fn follows_copied(&self) -> bool {
         let last = self.copied.list.last().and_then(|last| last.end);
         last.is_none_or(|end| end.last == self.settled())
     }
 
-    /// Segments that were never compacted have all their entries, which this log can then send to others.
-    fn first_entry(&self) -> Option<LogStart> {
+    /// Returns the log start at the first copied entry, if no copied segment was compacted. The new
+    /// log can then send these entries to other replicas.
+    fn first_entry/*>start_of_copied_entries*/(&self) -> Option<LogStart> {
         let copied = &self.copied;
         let index = copied.list.first()?.end?.base_index;
         let term_before = copied.term_before?;
@@ -87,10 +90,10 @@ impl Snapshot {
         })
     }
 
-    /// Of the first segment for its entries, which is empty.
-    pub(crate) fn map(&self, group: GroupId, now: TimestampMs) -> SegmentMap {
+    /// Returns the map of the empty segment that receives the new log's first entries.
+    pub(crate) fn map/*>initial_map*/(&self, group: GroupId, now: TimestampMs) -> SegmentMap {
         let settled = self.settled();
-        let before = TermStart {
+        let previous_term = TermStart {
             term: settled.term,
             index: settled.index,
             offset: settled.next_offset,
@@ -98,7 +101,7 @@ impl Snapshot {
         let terms = match settled.index.0 {
             0 => Vec::new(),
             _ if !self.copied.terms.is_empty() => self.copied.terms.clone(),
-            _ => vec![before],
+            _ => vec![previous_term],
         };
         let checkpoint = self.checkpoint.clone();
         SegmentMap {
@@ -112,7 +115,8 @@ impl Snapshot {
 }
 
 impl Group {
-    /// The log that takes this one's place. Only its record is to be written until its folder is there.
+    /// Builds the state that replaces this one when `snapshot` is installed. Only its group record
+    /// may be written until its directory is in place.
     fn successor(&self, dir: &Path, map: SegmentMap, snapshot: &Snapshot) -> Self {
         let settled = map.settled;
         let mut list = snapshot.copied.list.clone();
@@ -140,7 +144,8 @@ impl Group {
             settled,
             terms: map.terms.clone(),
             journaled: Journaled {
-                // Until the record is in a frame, the old log counts: no file of the journal is released.
+                // The old log counts until the new record is in a frame. Sequence 1 keeps every
+                // journal file from being released until then.
                 record_sequence: 1,
                 ..self.journaled
             },
@@ -159,8 +164,11 @@ impl Group {
 }
 
 impl Core {
-    /// From now on nothing is appended to the group. Its folder, and when its next segment may begin: no
-    /// two of one name begin at the same time, for readers tell them apart by that.
+    /// Stops appends to a group before a snapshot is installed. Returns the group's directory, and
+    /// the creation time for its next segment.
+    ///
+    /// That time is later than the newest segment's, because readers distinguish segments of the
+    /// same name by it.
     pub(crate) fn close_to_appends(
         &mut self,
         hold: &Hold,
@@ -176,8 +184,8 @@ impl Core {
         state.change_lifecycle(Lifecycle::Open, Lifecycle::PreparingSnapshot);
         let begun = state.segments.newest().map(|map| map.begun);
         let after = begun.map_or(now, |begun| TimestampMs(begun.0 + 1));
-        let folder = state.segments.folder();
-        Ok((folder, now.max(after)))
+        let dir = state.segments.folder();
+        Ok((dir, now.max(after)))
     }
 
     /// Moves the segments that were copied for a group into its snapshot.
@@ -193,7 +201,8 @@ impl Core {
             .change_lifecycle(Lifecycle::PreparingSnapshot, Lifecycle::Open);
     }
 
-    /// Replaces a group's log in memory. What it had in the journal counts until the next record.
+    /// Replaces a group's log in memory. Recovery still finds the old entries until the next group
+    /// record is written.
     pub(crate) fn install_snapshot(&mut self, hold: &Hold, map: SegmentMap, snapshot: &Snapshot) {
         assert!(snapshot.follows_copied(), "the new log has no gap");
         self.held_group(hold)
@@ -201,12 +210,13 @@ impl Core {
         let group = hold.group();
         let slot = self.groups.slot(group);
         let groups = &self.groups;
-        // The new log may get entries of the same index and term.
-        let stays = |item: &Item| match item {
+        // Drop the old log's queued entries, since the new log may get entries of the same index
+        // and term.
+        let keep = |item: &Item| match item {
             Item::Entry { group, .. } => groups.slot(*group) != slot,
             _ => true,
         };
-        self.journal.retain_waiting(stays);
+        self.journal.retain_waiting(keep);
         if let Some(state) = self.groups.get_mut(&group) {
             let new = state.successor(&self.options.dir, map, snapshot);
             let old = std::mem::replace(state, new);
@@ -217,10 +227,12 @@ impl Core {
         self.compaction.forget(group);
     }
 
-    /// The new log's folder is in its place. Answered when no start looks for it elsewhere.
+    /// Reopens the group once the new log's directory is in place. The receiver is notified when
+    /// the journal has durably recorded that.
     pub(crate) fn finish_install(&mut self, hold: &Hold) -> Option<Receiver<()>> {
         let group = hold.group();
-        // The record that hides the old log once more, in another frame: either may be corrupt.
+        // Repeat the record that hides the old log in another frame, in case one of the two becomes
+        // corrupt.
         self.queue_record(group);
         self.fill();
         self.held_group(hold)
@@ -229,7 +241,10 @@ impl Core {
         self.carry_barrier()
     }
 
-    /// Others may need what only the journal has yet. Not if that could fail: nothing but this group is to suffer.
+    /// Returns whether to settle a group before a snapshot replaces it, because other replicas may
+    /// need records that are only in the journal.
+    ///
+    /// This is skipped if it could fail, since a failure would affect the other groups too.
     pub(crate) fn settles_before_install(&self, group: GroupId) -> bool {
         let state = self.groups.get(&group);
         state.is_some_and(|state| {
@@ -237,8 +252,8 @@ impl Core {
         })
     }
 
-    /// The group needs its former log no more. False if it has none.
-    pub(crate) fn forget_former(&mut self, group: GroupId) -> bool {
+    /// Stops keeping the group's log from before its last snapshot. Returns false if there is none.
+    pub(crate) fn forget_former/*>release_former_log*/(&mut self, group: GroupId) -> bool {
         let state = self.groups.get_mut(&group);
         state.is_some_and(|state| state.repair.release_former())
     }

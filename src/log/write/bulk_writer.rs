@@ -1,7 +1,8 @@
-//! The tasks that write large batches around the journal: see `state/bulk.rs`.
+//! The tasks that write large batches directly to segments. See `state/bulk.rs`.
 //!
-//! One dispatcher starts a task for each group whose turn it is. The tasks don't wait for each other. Their flushes
-//! reach the kernel together, which covers those that wait with one flush of the device.
+//! One dispatcher starts a task for each group whose turn it is. The tasks don't wait for each
+//! other. Their flushes reach the kernel together, which serves all waiting ones with one flush of
+//! the device.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,42 +17,45 @@ use crate::disk::files::open_to_append;
 use crate::state::bulk::{Placed, Run};
 use crate::state::bulk_queue::Course;
 
-/// Runs of a group that are under way at the same time: one is laid out and summed while the disk has another.
-const FLIGHTS_MAX: usize = 2;
+/// The maximum number of concurrent runs per group. One is laid out and checksummed while the disk
+/// writes another.
+const FLIGHTS_MAX/*>RUNS_IN_FLIGHT_MAX*/: usize = 2;
 
-type Written = (io::Result<()>, AlignedBuf);
+/// The result of a write, with its buffer for reuse.
+type Written/*>WriteCompletion*/ = (io::Result<()>, AlignedBuf);
 
-/// A run on its way to the disk.
-struct Flight {
+/// A run whose write has started.
+struct Flight/*>RunInFlight*/ {
     run: Run,
-    placed: Vec<Placed>,
-    /// What became of it, once the disk has answered.
-    landed: Shared<Option<Written>>,
+    placed/*>placements*/: Vec<Placed>,
+    /// The result of the write, once it has completed.
+    landed/*>completion*/: Shared<Option<Written>>,
 }
 
-/// Gives groups their turns until the log closes.
-pub(crate) async fn write_bulk(log: Log) {
-    while !log.with(|c| c.disk.is_stopping()) {
+/// Starts a writer task for each group whose turn has come, until the log closes or is fenced.
+pub(crate) async fn write_bulk/*>dispatch_bulk_writers*/(log: Log) {
+    while !log.with(|core| core.disk.is_stopping()) {
         let now = log.rt.now();
-        while let Some((group, notify)) = log.with(|c| c.begin_turn(now)) {
+        while let Some((group, notify)) = log.with(|core| core.begin_turn(now)) {
             log.start(take_turn(log.clone(), group, notify));
         }
         log.wake.bulk.notified().await;
     }
-    log.with(|c| c.leave_waiting());
+    log.with(|core| core.leave_waiting());
     log.wake.write.notify();
 }
 
-async fn take_turn(log: Log, group: GroupId, notify: Notify) {
+/// Writes one group's runs for the length of its turn, and then passes the turn on.
+async fn take_turn/*>run_bulk_writer*/(log: Log, group: GroupId, notify: Notify) {
     match open_segment(&log, group).await {
         Ok(file) => write_runs(&log, group, file, &notify).await,
         Err(error) => fail(&log, group, &error),
     }
     let now = log.stamp();
-    let has_waiting = log.with(|c| {
-        c.end_turn(group, now);
-        c.fill();
-        c.bulk.has_waiting()
+    let has_waiting = log.with(|core| {
+        core.end_turn(group, now);
+        core.fill();
+        core.bulk.has_waiting()
     });
     if has_waiting {
         log.wake.bulk.notify();
@@ -59,28 +63,31 @@ async fn take_turn(log: Log, group: GroupId, notify: Notify) {
     log.wake.write.notify();
 }
 
-/// Runs count in their order, whichever the disk has done first: nothing refers to one behind a run that failed. When
-/// this returns nothing is under way, so that whoever writes to the segment next is alone.
+/// Writes a group's runs until none is due or the group must yield.
+///
+/// Results are applied in order, whichever write completes first. So the journal never refers to a
+/// run after a failed one. No write is in flight when this returns, so the segment's next writer
+/// has it alone.
 async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
-    let mut flights: VecDeque<Flight> = VecDeque::new();
-    let mut course = Course::Begins;
+    let mut in_flight: VecDeque<Flight> = VecDeque::new();
+    let mut progress = Course::Begins;
     loop {
-        while let Some(written) = flights.front().and_then(|f| f.landed.with(Option::take))
-            && let Some(flight) = flights.pop_front()
+        while let Some((result, buf)) = in_flight.front().and_then(|f| f.landed.with(Option::take))
+            && let Some(pending) = in_flight.pop_front()
         {
-            land(log, group, flight, written);
-            if flights.is_empty() {
-                course = Course::Pauses;
+            land(log, group, pending, result, buf);
+            if in_flight.is_empty() {
+                progress = Course::Pauses;
             }
         }
         let now = log.stamp();
-        if flights.len() < FLIGHTS_MAX
-            && let Some(run) = log.with(|c| c.next_run(group, course, now))
-            && let Some(flight) = take_off(log, group, run, &file, notify)
+        if in_flight.len() < FLIGHTS_MAX
+            && let Some(run) = log.with(|core| core.next_run(group, progress, now))
+            && let Some(pending) = take_off(log, group, run, &file, notify)
         {
-            flights.push_back(flight);
-            course = Course::Writes;
-        } else if flights.is_empty() {
+            in_flight.push_back(pending);
+            progress = Course::Writes;
+        } else if in_flight.is_empty() {
             return;
         } else {
             notify.notified().await;
@@ -88,85 +95,89 @@ async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
     }
 }
 
-/// Starts to write a run. None if the group has gone back to the journal.
-fn take_off(log: &Log, group: GroupId, run: Run, file: &File, notify: &Notify) -> Option<Flight> {
-    let block = log.with(|c| u64::from(c.block.max(file.alignment())));
+/// Starts to write a run. Returns None if the group had to fall back to the journal.
+fn take_off/*>start_run*/(log: &Log, group: GroupId, run: Run, file: &File, notify: &Notify) -> Option<Flight> {
+    let block = log.with(|core| u64::from(core.block.max(file.alignment())));
     let position = run.chain.position - count(run.chain.tail.len());
     if position != round_down(run.chain.position, block) {
-        // The file had another alignment when these bytes were written: what is in the first block of
-        // this run is not all at hand, and would be lost. By way of the journal the blocks get whole.
-        log.with(|c| c.leave_bulk(group));
+        // The file had another alignment when its last bytes were written. The start of the run's
+        // first block is not in memory, and would be lost. Going through the journal lets the
+        // settler complete that block.
+        log.with(|core| core.leave_bulk(group));
         return None;
     }
-    let data: usize = run.entries.iter().map(|e| e.data.len()).sum();
-    let mut buf = log.with(|c| c.buffers.take(data + index(block)));
-    let (placed, end) = lay_out(&run, &mut buf, block);
-    log.with(|c| c.run_started(group, end));
+    let data_bytes: usize = run.entries.iter().map(|e| e.data.len()).sum();
+    let mut buf = log.with(|core| core.buffers.take(data_bytes + index(block)));
+    let (placements, end) = lay_out(&run, &mut buf, block);
+    log.with(|core| core.run_started(group, end));
     #[cfg(debug_assertions)]
-    let placed = if crate::planted::is_awake(crate::planted::Bug::RefersEarly) {
-        log.with(|c| c.run_done(group, &run, placed, log.rt.now()));
+    let placements = if crate::planted::is_awake(crate::planted::Bug::RefersEarly) {
+        log.with(|core| core.run_done(group, &run, placements, log.rt.now()));
         log.wake.write.notify();
         Vec::new()
     } else {
-        placed
+        placements
     };
     let writing = file.commit(buf, position);
-    let landed = Shared::new(None);
-    let place = landed.clone();
+    let completion = Shared::new(None);
+    let completion_slot = completion.clone();
     let notify = notify.clone();
     log.start(async move {
         let written = writing.await;
-        place.with(|place| *place = Some(written));
+        completion_slot.with(|completion_slot| *completion_slot = Some(written));
         notify.notify();
     });
     Some(Flight {
         run,
-        placed,
-        landed,
+        placed: placements,
+        landed: completion,
     })
 }
 
-/// The disk has answered.
-fn land(log: &Log, group: GroupId, flight: Flight, (result, buf): Written) {
+/// Applies the result of a run's write, and recycles its buffer.
+fn land/*>finish_run*/(log: &Log, group: GroupId, pending: Flight, result: io::Result<()>, buf: AlignedBuf) {
     let bytes = count(buf.len());
-    log.with(|c| c.buffers.give(buf));
+    log.with(|core| core.buffers.give(buf));
     if let Err(error) = result {
         return fail(log, group, &error);
     }
     let now = log.rt.now();
-    log.with(|c| {
-        let journaled = flight.run.journaled_bytes.min(bytes);
-        c.stats.settled_bytes_written += journaled;
-        c.stats.bulk_catch_ups += u64::from(journaled > 0);
-        c.stats.bulk_bytes_written += bytes - journaled;
-        c.run_done(group, &flight.run, flight.placed, now);
+    log.with(|core| {
+        let journaled = pending.run.journaled_bytes.min(bytes);
+        core.stats.settled_bytes_written += journaled;
+        core.stats.bulk_catch_ups += u64::from(journaled > 0);
+        core.stats.bulk_bytes_written += bytes - journaled;
+        core.run_done(group, &pending.run, pending.placed, now);
     });
     log.wake.write.notify();
 }
 
-fn fail(log: &Log, group: GroupId, error: &io::Error) {
-    log.with(|c| c.run_failed(group, error));
+/// Handles a failed run, and wakes the journal writer and the receiver of events.
+fn fail/*>fail_run*/(log: &Log, group: GroupId, error: &io::Error) {
+    log.with(|core| core.run_failed(group, error));
     log.wake.write.notify();
     log.wake.events.notify();
 }
 
-/// The group's newest segment. During the group's turn nobody else opens it: the cycles that settle what was placed
-/// write maps only.
+/// Opens the group's newest segment for writing, or returns the cached handle.
+///
+/// No other task opens it during the group's turn, because settling placed entries writes only
+/// maps.
 async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
-    let found = log.with(|c| {
-        let state = c.groups.get(&group)?;
+    let newest = log.with(|core| {
+        let state = core.groups.get(&group)?;
         let map = state.segments.newest()?;
-        let chain = state.bulk.as_ref().and_then(|bulk| bulk.chain.as_ref());
-        let end = chain.map_or(map.bytes, |chain| chain.position);
+        let cursor = state.bulk.as_ref().and_then(|bulk| bulk.chain.as_ref());
+        let end = cursor.map_or(map.bytes, |cursor| cursor.position);
         Some((map.id(), state.segments.folder(), end))
     });
-    let (id, folder, end) = found.ok_or(io::ErrorKind::NotFound)?;
-    if let Some(file) = log.with(|c| c.cache.written.use_segment(id)) {
+    let (id, dir, end) = newest.ok_or(io::ErrorKind::NotFound)?;
+    if let Some(file) = log.with(|core| core.cache.written.use_segment(id)) {
         return Ok(file);
     }
 
-    let path = folder.segment(id.base_offset, id.generation);
+    let path = dir.segment(id.base_offset, id.generation);
     let file = open_to_append(&log.rt, &path, end).await?;
-    log.with(|c| c.cache.written.put_segment(id, file.clone()));
+    log.with(|core| core.cache.written.put_segment(id, file.clone()));
     Ok(file)
 }

@@ -1,4 +1,5 @@
-//! The tasks of the journal: one writes frames, one flush cycle in flight; one prewrites files.
+//! The two tasks of the journal. The *writer* writes one frame at a time, and the *grower* creates
+//! and resizes files.
 
 use std::io;
 use std::time::Duration;
@@ -14,40 +15,41 @@ use crate::scheduler::{Urgency, WorkKind};
 use crate::state::core::Core;
 use crate::{Log, is_full};
 
-/// How long a log that is closing waits for room in the journal.
-const CLOSE_AFTER: Duration = Duration::from_secs(3);
-/// How long a frame waits for room on the disk before it is tried again.
-const REPEAT_AFTER: Duration = Duration::from_millis(200);
+/// The time that a closing log waits for journal space before it considers giving up.
+const CLOSE_AFTER/*>CLOSE_SPACE_TIMEOUT*/: Duration = Duration::from_secs(3);
+/// The delay before a frame is written again on a full disk.
+const REPEAT_AFTER/*>FULL_DISK_RETRY_DELAY*/: Duration = Duration::from_millis(200);
 
 /// Writes frames until the log is closed or fenced.
 pub(crate) async fn write_frames(log: Log) {
     loop {
-        if log.with(|c| c.disk.is_fenced()) {
+        if log.with(|core| core.disk.is_fenced()) {
             end(&log);
             return;
         }
         let now = log.rt.now();
-        let next = log.with(|c| {
-            c.fill();
-            let files = c.journal.files_in_use();
-            let next = c.journal.next(c.block, now);
-            (next, c.journal.files_in_use() != files)
+        let (step, has_rolled) = log.with(|core| {
+            core.fill();
+            let files_before = core.journal.files_in_use();
+            let step = core.journal.next(core.block, now);
+            (step, core.journal.files_in_use() != files_before)
         });
-        let (next, rolled) = next;
-        if !matches!(next, Next::Idle { .. }) {
+        if !matches!(step, Next::Idle { .. }) {
             log.update_scheduler(now);
         }
-        if rolled {
+        if has_rolled {
             log.wake.release.notify();
         }
-        match next {
+        match step {
             Next::Frame(frame) => {
-                log.with(|c| c.flushes.running = frame.attached.flush.then_some(now));
+                log.with(|core| core.flushes.running = frame.attached.flush.then_some(now));
                 write(&log, frame, now).await;
-                if log.with(|c| c.journal.wants_growth()) {
+                if log.with(|core| core.journal.wants_growth()) {
                     log.wake.grow.notify();
                 }
             }
+            // On a full disk, urgent items may have moved into a frame. The next iteration writes
+            // it.
             Next::Blocked if log.with(Core::overtake) => {}
             Next::Blocked => {
                 log.wake.grow.notify();
@@ -55,16 +57,16 @@ pub(crate) async fn write_frames(log: Log) {
                 wait_for_room(&log).await;
             }
             Next::Idle { seal: true } => {
-                let after = log.with(|c| c.options.journal.seal_after);
-                if timeout(&log.rt, after, log.wake.write.notified())
+                let seal_after = log.with(|core| core.options.journal.seal_after);
+                if timeout(&log.rt, seal_after, log.wake.write.notified())
                     .await
                     .is_err()
                 {
-                    log.with(|c| c.journal.seal_if_idle());
+                    log.with(|core| core.journal.seal_if_idle());
                 }
             }
             Next::Idle { seal: false } => {
-                if log.with(|c| c.journal.is_closed()) {
+                if log.with(|core| core.journal.is_closed()) {
                     end(&log);
                     return;
                 }
@@ -74,126 +76,132 @@ pub(crate) async fn write_frames(log: Log) {
     }
 }
 
-/// The other tasks of the journal end with the one that writes it.
-fn end(log: &Log) {
+/// Wakes the journal's other tasks, so that they exit together with the writer.
+fn end/*>wake_tasks_to_exit*/(log: &Log) {
     log.update_scheduler(log.rt.now());
     log.wake.grow.notify();
     log.wake.release.notify();
     log.wake.monitor.notify();
 }
 
-/// Room comes by growth or release. A log that is closing waits for it as long as somebody makes
-/// some; on a disk that stays full it gives up.
-async fn wait_for_room(log: &Log) {
+/// Waits until growth or a release may have made space in the journal. A closing log waits only
+/// while some task is making space, and otherwise gives up.
+async fn wait_for_room/*>wait_for_journal_space*/(log: &Log) {
     loop {
-        let room = log.wake.write.notified();
-        if !log.with(|c| c.disk.is_closing()) {
-            return room.await;
+        let woken = log.wake.write.notified();
+        if !log.with(|core| core.disk.is_closing()) {
+            return woken.await;
         }
-        if timeout(&log.rt, CLOSE_AFTER, room).await.is_ok() {
+        if timeout(&log.rt, CLOSE_AFTER, woken).await.is_ok() {
             return;
         }
-        let makes_room =
-            |c: &mut Core| c.journal.is_growing() || c.is_any_held() && !c.disk.is_settle_stalled();
-        if !log.with(|c| makes_room(c) && !c.disk.is_exhausted()) {
+        let is_making_space =
+            |core: &mut Core| core.journal.is_growing() || core.is_any_held() && !core.disk.is_settle_stalled();
+        if !log.with(|core| is_making_space(core) && !core.disk.is_exhausted()) {
             return abandon(log).await;
         }
     }
 }
 
-/// Ends a log that closes without room. Frames that were only written may hold acknowledged records.
-async fn abandon(log: &Log) {
-    for file in log.with(|c| c.journal.written_files()) {
+/// Ends a closing log that has no space for its pending entries. Flushes the written frames first,
+/// since they may contain acknowledged records.
+async fn abandon/*>flush_and_abandon*/(log: &Log) {
+    for file in log.with(|core| core.journal.written_files()) {
         if let Err(error) = file.sync_data().await {
-            log.with(|c| c.fence(format!("flush the journal: {error}")));
+            log.with(|core| core.fence(format!("flush the journal: {error}")));
         }
     }
     log.with(Core::abandon);
     log.wake.events.notify();
 }
 
-async fn write(log: &Log, mut frame: Frame, began: Monotonic) {
+/// Writes one frame, and applies the result. Retries on a full disk, and fences the log after any
+/// other error.
+async fn write/*>write_frame*/(log: &Log, mut frame: Frame, began: Monotonic) {
     let mut buf = frame.buf.take().expect("a frame has its buffer");
     let (result, buf) = loop {
-        let (result, back) = write_once(&frame, buf).await;
+        let (result, returned_buf) = write_once(&frame, buf).await;
         match result {
-            Err(error) if is_full(&error) && relocate(log, &mut frame, count(back.len())).await => {
-                log.with(|c| c.note_full("extend the journal", &error));
-                buf = back;
+            Err(error) if is_full(&error) && relocate(log, &mut frame, count(returned_buf.len())).await => {
+                log.with(|core| core.note_full("extend the journal", &error));
+                buf = returned_buf;
             }
-            // Prewritten blocks take room only where they are shared with a copy of the file. The same
-            // bytes go to the same place once there is some.
-            Err(error) if is_full(&error) && wait_for_disk(log, &error).await => buf = back,
+            // Prewritten blocks need new space only if they are shared with a copy of the file.
+            // Retry the same bytes at the same position.
+            Err(error) if is_full(&error) && wait_for_disk(log, &error).await => buf = returned_buf,
             Err(error) if is_full(&error) => return abandon(log).await,
-            result => break (result, back),
+            result => break (result, returned_buf),
         }
     };
     let ended = log.rt.now();
-    log.with(|c| {
+    log.with(|core| {
         if frame.attached.flush {
-            c.disk_budget().record_flush(began, ended);
+            core.disk_budget().record_flush(began, ended);
         } else {
-            c.disk_budget().record_frame(began, ended);
+            core.disk_budget().record_frame(began, ended);
         }
-        if let Some(took) = c.flushes.end(ended) {
-            c.recent_flushes.push(took);
+        if let Some(duration) = core.flushes.end(ended) {
+            core.recent_flushes.push(duration);
         }
     });
-    let is_due = log.with(|c| match result {
-        Ok(()) => c.frame_done(frame, buf),
+    let needs_settler = log.with(|core| match result {
+        Ok(()) => core.frame_done(frame, buf),
         Err(error) => {
-            c.fence(format!("write journal frame: {error}"));
+            core.fence(format!("write journal frame: {error}"));
             false
         }
     });
     log.wake.events.notify();
-    if is_due {
+    if needs_settler {
         log.wake.settle.notify();
     }
 }
 
-/// The disk has no room for a longer file. False unless the frame has found a place in another file.
-async fn relocate(log: &Log, frame: &mut Frame, bytes: u64) -> bool {
-    let Some((left, length)) = log.with(|c| c.journal.relocate(frame, bytes)) else {
+/// Moves a frame to the free file, because the disk has no space to extend the current one. Returns
+/// false if that is not possible.
+async fn relocate/*>relocate_frame*/(log: &Log, frame: &mut Frame, bytes: u64) -> bool {
+    let Some((old_file, length)) = log.with(|core| core.journal.relocate(frame, bytes)) else {
         return false;
     };
-    log.with(|c| c.journal.refused());
+    log.with(|core| core.journal.refused());
     log.wake.release.notify();
-    // This only gives room back. A start passes over a part of a frame, and takes a whole one for the same frame.
-    drop(left.set_len(length).await);
+    // This only frees space, so it may fail. Recovery skips a partial frame, and counts a complete
+    // duplicate once.
+    drop(old_file.set_len(length).await);
     true
 }
 
-/// A frame did not get its room on the disk: back-pressure. False if nobody should wait any longer.
-async fn wait_for_disk(log: &Log, error: &io::Error) -> bool {
-    let closing = log.with(|c| {
-        c.note_full("write journal frame", error);
-        // A wait for room says nothing of the disk's speed.
-        c.flushes.running = None;
-        c.disk.is_closing()
+/// Records that the disk is full, and sleeps before a retry. Returns false if the log is closing,
+/// so that the frame is not retried.
+async fn wait_for_disk/*>back_off_on_full_disk*/(log: &Log, error: &io::Error) -> bool {
+    let closing = log.with(|core| {
+        core.note_full("write journal frame", error);
+        // The wait for space must not count as flush latency.
+        core.flushes.running = None;
+        core.disk.is_closing()
     });
     log.wake.events.notify();
     log.rt.sleep(REPEAT_AFTER).await;
     !closing
 }
 
-/// Prewrites journal files ahead of use until the log is closed or fenced.
+/// Creates, prewrites, truncates and deletes journal files, until the log is closed or fenced.
 pub(crate) async fn grow_files(log: Log) {
     loop {
-        let next = log.with(|c| {
-            if c.disk.is_fenced() || c.journal.is_closed() {
+        let step = log.with(|core| {
+            if core.disk.is_fenced() || core.journal.is_closed() {
                 return None;
             }
-            Some(c.journal.grow(log.rt.now()))
+            Some(core.journal.grow(log.rt.now()))
         });
         let job = || {
             log.scheduler
                 .job(WorkKind::JournalGrowth, None, Urgency::Background)
         };
-        let result = match next {
+        let result = match step {
             None => return,
             Some(Grow::Nothing) => {
-                if log.with(|c| c.journal.may_go_on()) {
+                if log.with(|core| core.journal.may_go_on()) {
                     log.wake.write.notify();
                 }
                 log.wake.grow.notified().await;
@@ -207,14 +215,14 @@ pub(crate) async fn grow_files(log: Log) {
             }) => {
                 let result = write_zeros(&file, from..to, &job()).await;
                 if result.is_ok() {
-                    log.with(|c| c.journal.extended(number, to));
+                    log.with(|core| core.journal.extended(number, to));
                 }
                 result
             }
             Some(Grow::Create { number, path }) => {
-                let bytes = log.with(|c| c.journal.first_bytes());
+                let bytes = log.with(|core| core.journal.first_bytes());
                 let result = create(&log.rt, &path, number, bytes, &job()).await;
-                result.map(|file| log.with(|c| c.journal.created(file)))
+                result.map(|file| log.with(|core| core.journal.created(file)))
             }
             Some(Grow::Shorten { file, to }) => file.set_len(to).await,
             Some(Grow::Remove { path }) => match log.rt.remove_file(&path).await {
@@ -225,14 +233,15 @@ pub(crate) async fn grow_files(log: Log) {
         match result {
             Ok(()) => log.wake.write.notify(),
             Err(error) if is_full(&error) => {
-                // Back-pressure: what waits for room keeps waiting, and the monitor says when.
-                log.with(|c| {
-                    c.note_full("grow the journal", &error);
-                    c.journal.refused();
+                // A full disk is back-pressure. Queued items keep waiting until the monitor resumes
+                // growth.
+                log.with(|core| {
+                    core.note_full("grow the journal", &error);
+                    core.journal.refused();
                 });
             }
             Err(error) => {
-                log.with(|c| c.fence(format!("grow the journal: {error}")));
+                log.with(|core| core.fence(format!("grow the journal: {error}")));
                 log.wake.events.notify();
                 log.wake.settle.notify();
                 log.wake.release.notify();

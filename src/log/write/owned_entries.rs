@@ -1,49 +1,51 @@
-//! Entries in memory of their own.
+//! Copies small entries out of the network buffers in which they arrived.
 //!
-//! A small batch is a slice of the frame in which it came, and would hold all of that for as long as
-//! it stays. So it is copied: with those next to it, because memory that has just been freed for good
-//! is in no cache any more, and an allocation for each would wait for it.
+//! A small batch is a slice of its request, and would keep that whole buffer alive. Neighbours are
+//! copied into one allocation. Freed memory is no longer in the CPU caches, so an allocation per
+//! entry would wait for it each time.
 
 use bytes::Bytes;
 use corelog_base::Entry;
 
-/// What is larger keeps the frame that it came in.
-const OWN_BYTES: usize = 16 << 10;
-/// Entries of a group that are copied into one piece: whoever holds one of them holds no more.
-const PIECE_BYTES: usize = 16 << 10;
+/// The size below which an entry is copied. Larger entries keep the buffer in which they arrived.
+const OWN_BYTES/*>COPY_BELOW_BYTES*/: usize = 16 << 10;
+/// The size limit of a buffer that copied entries share. It bounds the memory that one of them
+/// keeps alive.
+const PIECE_BYTES/*>SHARED_BUFFER_BYTES_MAX*/: usize = 16 << 10;
 
-/// Copies what is small.
-pub(crate) fn own(entries: &mut [Entry]) {
-    let mut left = entries;
-    while !left.is_empty() {
-        let count = small(left);
-        let (now, later) = left.split_at_mut(count.max(1));
+/// Copies the data of small entries into new buffers, so that they don't keep their requests alive.
+pub(crate) fn own/*>detach_small_entries*/(entries: &mut [Entry]) {
+    let mut remaining = entries;
+    while !remaining.is_empty() {
+        let count = small(remaining);
+        let (neighbours, rest) = remaining.split_at_mut(count.max(1));
         if count > 0 {
-            copy(now);
+            copy(neighbours);
         }
-        left = later;
+        remaining = rest;
     }
 }
 
-/// How many from the first on go into one piece.
-fn small(entries: &[Entry]) -> usize {
+/// Returns how many leading entries are small, and fit into one shared buffer.
+fn small/*>count_leading_small*/(entries: &[Entry]) -> usize {
     let mut bytes = 0;
-    let goes = entries.iter().take_while(|entry| {
+    let fitting = entries.iter().take_while(|entry| {
         bytes += entry.data.len();
         entry.data.len() < OWN_BYTES && bytes <= PIECE_BYTES
     });
-    goes.count()
+    fitting.count()
 }
 
-fn copy(entries: &mut [Entry]) {
+/// Copies the data of all entries into one allocation, and points them to it.
+fn copy/*>copy_to_shared_buffer*/(entries: &mut [Entry]) {
     let bytes = entries.iter().map(|entry| entry.data.len()).sum();
-    let mut piece = Vec::with_capacity(bytes);
+    let mut buffer = Vec::with_capacity(bytes);
     for entry in entries.iter() {
-        piece.extend_from_slice(&entry.data);
+        buffer.extend_from_slice(&entry.data);
     }
-    let mut piece = Bytes::from(piece);
+    let mut buffer = Bytes::from(buffer);
     for entry in entries {
-        entry.data = piece.split_to(entry.data.len());
+        entry.data = buffer.split_to(entry.data.len());
     }
 }
 
@@ -52,7 +54,8 @@ mod tests {
     use super::*;
     use corelog_base::{EntryKind, LogIndex, Offset, Term};
 
-    fn check(sizes: &[usize], pieces: &[usize]) {
+    /// Detaches entries of these sizes, and asserts how many of them share each buffer.
+    fn check(sizes: &[usize], expected: &[usize]) {
         let frame = Bytes::from(vec![7; 100_000]);
         let mut entries: Vec<Entry> = (1..)
             .zip(sizes)
@@ -66,20 +69,20 @@ mod tests {
             })
             .collect();
         own(&mut entries);
-        let mut found = Vec::new();
+        let mut entries_per_buffer = Vec::new();
         let mut end = std::ptr::null();
         for (entry, size) in entries.iter().zip(sizes) {
             assert_eq!(entry.data, frame.slice(..*size));
             let range = entry.data.as_ptr_range();
-            let is_own = !frame.as_ptr_range().contains(&range.start);
-            assert_eq!(is_own, *size < OWN_BYTES);
-            match found.last_mut() {
-                Some(count) if range.start == end && is_own => *count += 1,
-                _ => found.push(1),
+            let is_copied = !frame.as_ptr_range().contains(&range.start);
+            assert_eq!(is_copied, *size < OWN_BYTES);
+            match entries_per_buffer.last_mut() {
+                Some(count) if range.start == end && is_copied => *count += 1,
+                _ => entries_per_buffer.push(1),
             }
             end = range.end;
         }
-        assert_eq!(found, pieces);
+        assert_eq!(entries_per_buffer, expected);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Lays a run out for the disk. Each byte is copied once and summed once.
+//! Lays out a bulk run in a write buffer. Each byte is copied once and checksummed once.
 
 use corelog_base::{crc32c, crc32c_append, crc32c_combine};
 use corelog_rt::AlignedBuf;
@@ -8,58 +8,66 @@ use crate::journal::reference::{Place, Stored};
 use crate::segment::map::{CHUNK_BYTES, ChunkSum};
 use crate::state::bulk::{Chain, Placed, Run};
 
-/// Fills the buffer with whole blocks, and says where each entry lies and where the next run begins.
-pub(super) fn lay_out(run: &Run, buf: &mut AlignedBuf, block: u64) -> (Vec<Placed>, Chain) {
-    let mut chain = Chain {
+/// Fills `buf` with the full blocks of a run. Returns the placement of each entry, and the cursor
+/// for the next run.
+pub(super) fn lay_out/*>lay_out_run*/(run: &Run, buf: &mut AlignedBuf, block_bytes: u64) -> (Vec<Placed>, Chain) {
+    let mut cursor = Chain {
         tail: Vec::new(),
         ..run.chain
     };
     buf.set_len(0);
     buf.extend_from_slice(&run.chain.tail);
-    let mut placed = Vec::with_capacity(run.entries.len());
+    let mut placements = Vec::with_capacity(run.entries.len());
     for entry in &run.entries {
-        placed.push(add(&mut chain, &entry.data, buf, block));
+        placements.push(add(&mut cursor, &entry.data, buf, block_bytes));
     }
-    let written = round_down(chain.position, block);
-    for Placed { place, .. } in &mut placed {
-        place.written = written;
+    let written_end = round_down(cursor.position, block_bytes);
+    for Placed { place: location, .. } in &mut placements {
+        location.written = written_end;
     }
-    let whole = buf.len() - index(chain.position - written);
-    chain.tail = buf[whole..].to_vec();
-    buf.set_len(whole);
-    (placed, chain)
+    // The partial last block is not written. The references include it, and the next run begins
+    // with it.
+    let aligned_bytes = buf.len() - index(cursor.position - written_end);
+    cursor.tail = buf[aligned_bytes..].to_vec();
+    buf.set_len(aligned_bytes);
+    (placements, cursor)
 }
 
-/// Adds an entry in pieces that end with a chunk or with its last whole block, because the map needs the sums there.
-fn add(chain: &mut Chain, mut data: &[u8], buf: &mut AlignedBuf, block: u64) -> Placed {
-    let mut place = Place {
-        base_offset: chain.base_offset,
-        position: chain.position,
+/// Copies an entry into `buf`, advances the cursor, and returns the entry's placement.
+///
+/// The data are split at each chunk boundary and at their last full block, because the map needs
+/// checksums there.
+fn add/*>append_entry*/(cursor: &mut Chain, mut data: &[u8], buf: &mut AlignedBuf, block_bytes: u64) -> Placed {
+    let mut location = Place {
+        base_offset: cursor.base_offset,
+        position: cursor.position,
         written: 0,
         crc: crc32c(&[]),
         stored: Stored::Sound,
     };
-    let end = chain.position + count(data.len());
-    let blocks_end = round_down(end, block);
+    let end = cursor.position + count(data.len());
+    let blocks_end = round_down(end, block_bytes);
     let mut sums = Vec::new();
-    while chain.position < end {
-        let chunk_end = round_down(chain.position, CHUNK_BYTES) + CHUNK_BYTES;
-        let is_in_blocks = chain.position < blocks_end;
+    while cursor.position < end {
+        let chunk_end = round_down(cursor.position, CHUNK_BYTES) + CHUNK_BYTES;
+        let is_in_blocks = cursor.position < blocks_end;
         let to = chunk_end.min(if is_in_blocks { blocks_end } else { end });
-        let (piece, rest) = data.split_at(index(to - chain.position));
+        let (piece, rest) = data.split_at(index(to - cursor.position));
         buf.extend_from_slice(piece);
-        let crc = crc32c_append(chain.sum, piece);
-        // A CRC is linear: this takes the chunk's earlier bytes out of the sum, and puts the entry's in.
-        place.crc = crc32c_combine(place.crc ^ chain.sum, crc, count(piece.len()));
+        let crc = crc32c_append(cursor.sum, piece);
+        // A CRC is linear. This replaces the chunk's earlier bytes in the checksum with the entry's
+        // earlier bytes.
+        location.crc = crc32c_combine(location.crc ^ cursor.sum, crc, count(piece.len()));
         if is_in_blocks {
             sums.push(ChunkSum { end: to, crc });
         }
-        chain.sum = if to == chunk_end { crc32c(&[]) } else { crc };
-        (chain.position, data) = (to, rest);
+        cursor.sum = if to == chunk_end { crc32c(&[]) } else { crc };
+                cursor.position = to;
+                data = rest;
     }
-    chain.next = chain.next.next();
+    cursor.next = cursor.next.next();
     let sums = sums.into();
-    Placed { place, sums }
+    Placed { place: location, sums }
 }
 
 #[cfg(test)]
@@ -68,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    fn entry(random: &mut Random, bytes: usize) -> Entry {
+    fn entry/*>random_entry*/(random: &mut Random, bytes: usize) -> Entry {
         let mut data = vec![0; bytes];
         random.fill(&mut data);
         Entry {
@@ -81,12 +89,13 @@ mod tests {
         }
     }
 
-    /// Lays out runs of entries of these sizes, and compares all that comes out with plain sums of the bytes.
-    fn check(block: u64, runs: &[&[usize]]) {
-        let mut random = Random::new(block);
-        let mut all = Vec::new();
+    /// Lays out runs of entries of these sizes, and compares all results with plain checksums of
+    /// the bytes.
+    fn check(block_bytes: u64, runs: &[&[usize]]) {
+        let mut random = Random::new(block_bytes);
+        let mut all_data = Vec::new();
         let mut file = Vec::new();
-        let mut chain = Chain {
+        let mut cursor = Chain {
             base_offset: Offset(0),
             next: LogIndex(1),
             position: 0,
@@ -96,35 +105,35 @@ mod tests {
         for sizes in runs {
             let run = Run {
                 entries: sizes.iter().map(|n| entry(&mut random, *n)).collect(),
-                chain,
+                chain: cursor,
                 journaled_bytes: 0,
             };
             let mut buf = AlignedBuf::uncleared(1 << 20);
-            let placed;
-            (placed, chain) = lay_out(&run, &mut buf, block);
+            let placements;
+            (placements, cursor) = lay_out(&run, &mut buf, block_bytes);
             file.extend_from_slice(&buf);
-            for (entry, Placed { place, sums }) in run.entries.iter().zip(placed) {
-                let expected = (count(all.len()), count(file.len()), crc32c(&entry.data));
-                assert_eq!((place.position, place.written, place.crc), expected);
-                all.extend_from_slice(&entry.data);
-                let end = Some(round_down(count(all.len()), block));
-                let end = end.filter(|end| *end > place.position);
+            for (entry, Placed { place: location, sums }) in run.entries.iter().zip(placements) {
+                let expected = (count(all_data.len()), count(file.len()), crc32c(&entry.data));
+                assert_eq!((location.position, location.written, location.crc), expected);
+                all_data.extend_from_slice(&entry.data);
+                let end = Some(round_down(count(all_data.len()), block_bytes));
+                let end = end.filter(|end| *end > location.position);
                 assert_eq!(sums.last().map(|sum| sum.end), end);
                 for sum in sums {
                     let chunk = index(round_down(sum.end - 1, CHUNK_BYTES))..index(sum.end);
-                    assert_eq!(sum.crc, crc32c(&all[chunk]));
+                    assert_eq!(sum.crc, crc32c(&all_data[chunk]));
                 }
             }
-            assert!([&file[..], &chain.tail].concat() == all);
-            assert!(count(chain.tail.len()) < block);
+            assert!([&file[..], &cursor.tail].concat() == all_data);
+            assert!(count(cursor.tail.len()) < block_bytes);
         }
     }
 
     #[test]
-    fn sums_and_places_are_those_of_the_bytes() {
-        for block in [4096, 16_384, 65_536] {
-            check(block, &[&[100], &[3996], &[61_440, 65_536], &[1, 1]]);
-            check(block, &[&[100_000, 70, 200_000], &[5], &[65_535, 4097]]);
+    fn sums_and_places_are_those_of_the_bytes/*>checksums_and_locations_match_the_bytes*/() {
+        for block_bytes in [4096, 16_384, 65_536] {
+            check(block_bytes, &[&[100], &[3996], &[61_440, 65_536], &[1, 1]]);
+            check(block_bytes, &[&[100_000, 70, 200_000], &[5], &[65_535, 4097]]);
         }
     }
 }
