@@ -1,4 +1,4 @@
-//! Follows the source's ACLs, and finds the users that the destination lacks.
+//! Mirrors the source's ACLs (`--acls`), and finds the SCRAM users that the destination lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,52 +13,64 @@ use crate::groups::{Side, list_groups};
 use crate::permissions::{AclIndex, EVERYONE};
 use crate::{Error, Note, Sides};
 
-/// An ACL has disappeared once so many listings in a row lack it. One listing may be from a broker that lags.
+/// The number of consecutive listings that must lack an ACL before it counts as deleted. A single
+/// listing may come from a lagging broker.
 const ABSENCES_MIN: u8 = 2;
-const ACLS_AT_ONCE: usize = 500;
+const ACLS_AT_ONCE/*>ACLS_PER_REQUEST_MAX*/: usize = 500;
 
-/// How the clusters differ in who may do what, in words.
+/// The users and ACLs in which the clusters differ, as text for `mirror status`.
 #[derive(Clone, Default)]
-pub(crate) struct Access {
+pub(crate) struct Access/*>AccessReport*/ {
+    /// The SCRAM users that only the source has.
     pub missing_users: Vec<String>,
+    /// The source's ACLs that were deliberately not added at the destination.
     pub missing_acls: Vec<String>,
+    /// The ACLs that only the destination has, and that are not removed.
     pub extra_acls: Vec<String>,
     pub warnings: Vec<String>,
 }
 
+/// Applies the changes of the source's ACLs to the destination, in periodic rounds.
 #[derive(Default)]
 pub(crate) struct AclFollower {
-    /// The source's own ACLs, each with the number of the latest listings that lacked it.
-    seen: BTreeMap<Acl, u8>,
-    /// The ACLs whose change the last round did not follow. They stay spared while a moved group
-    /// restarts, and has no members.
-    spared: BTreeSet<Acl>,
+    /// The ACLs seen at the source, except for possible fences. Each has the number of consecutive
+    /// recent listings that lacked it.
+    seen/*>absence_counts*/: BTreeMap<Acl, u8>,
+    /// The restrictions that the last round skipped to protect moved applications. They remain
+    /// skipped while a moved group restarts and has no members.
+    spared/*>skipped_restrictions*/: BTreeSet<Acl>,
 }
 
-struct Listings {
+/// The ACLs of both clusters and the destination's mirror targets, as one round read them.
+struct Listings/*>AclListings*/ {
     source: BTreeSet<Acl>,
     destination: BTreeSet<Acl>,
-    /// By topic. They were read after the source's ACLs.
+    /// The mirror targets by topic name. They were read after the source's ACLs.
     targets: BTreeMap<String, MirrorTarget>,
 }
 
+/// The ACL changes that one round makes at the destination, and those that it only reports.
 #[derive(Default, PartialEq, Debug)]
-struct Plan {
+struct Plan/*>AclSyncPlan*/ {
     add: Vec<Acl>,
     remove: Vec<Acl>,
-    /// They may be of a fence, or concern an application that has moved, so the operator decides.
+    /// The source's ACLs that are not added. They may be part of a fence, or concern an application
+    /// that has moved, so the operator decides.
     withheld: Vec<Acl>,
+    /// The ACLs that only the destination has, and that stay there.
     extra: Vec<Acl>,
 }
 
+/// An operation on the destination's ACLs.
 #[derive(Clone, Copy)]
-enum Change {
+enum Change/*>AclChange*/ {
     Add,
     Remove,
 }
 
 impl Access {
-    pub(crate) async fn of_users(sides: &Sides) -> Self {
+    /// Creates a report of the users that the destination lacks. A failure becomes a warning.
+    pub(crate) async fn of_users/*>compare_users*/(sides: &Sides) -> Self {
         let mut access = Self::default();
         match missing_users(sides).await {
             Ok(users) => access.missing_users = users,
@@ -68,44 +80,46 @@ impl Access {
     }
 }
 
+/// Returns the names of the SCRAM users that only the source has.
 async fn missing_users(sides: &Sides) -> Result<Vec<String>, Error> {
-    let wanted = match sides.source.users().await {
+    let source_users = match sides.source.users().await {
         Ok(users) => users,
         Err(error) if error.kind == ClientKind::Unsupported => Vec::new(),
-        // A listing of groups doesn't fail without this permission. It is only shorter.
+        // Without this permission, ListGroups silently omits groups. So warn about them here.
         Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             return Err(Error::of(
                 error,
                 "users and groups may be missing: allow Describe on the source cluster",
             ));
         }
-        Err(error) => return Err(Error::of(error, "ask the source")),
+        Err(error) => return Err(Error::of(error, "list the source's users")),
     };
-    if wanted.is_empty() {
+    if source_users.is_empty() {
         return Ok(Vec::new());
     }
-    let held = sides
+    let destination_users = sides
         .destination
         .users()
         .await
-        .map_err(|error| Error::of(error, "ask the destination"))?;
-    let held: BTreeSet<_> = held.into_iter().map(|user| user.name).collect();
-    Ok(wanted
+        .map_err(|error| Error::of(error, "list the destination's users"))?;
+    let destination_users: BTreeSet<_> = destination_users.into_iter().map(|user| user.name).collect();
+    Ok(source_users
         .into_iter()
         .map(|user| user.name)
-        .filter(|name| !held.contains(name))
+        .filter(|name| !destination_users.contains(name))
         .collect())
 }
 
 impl AclFollower {
-    /// A failed listing changes nothing, in the destination or in what is remembered.
-    pub(crate) async fn round(&mut self, sides: &Sides, access: &mut Access) -> Result<(), Error> {
+    /// Lists the ACLs of both clusters, updates the destination, and adds the remaining differences
+    /// to `access`. A failed listing changes neither the destination nor this state.
+    pub(crate) async fn round/*>run_round*/(&mut self, sides: &Sides, access: &mut Access) -> Result<(), Error> {
         let source = sides
             .source
             .acls()
             .await
-            .map_err(|error| Error::of(error, "--acls: ask the source"))?;
-        let failed = |error| Error::of(error, "--acls: ask the destination");
+            .map_err(|error| Error::of(error, "--acls: list the source's ACLs"))?;
+        let failed = |error| Error::of(error, "--acls: list or change the destination's ACLs");
         let destination = sides.destination.acls().await.map_err(failed)?;
         let topics = sides.destination.mirrored_topics().await.map_err(failed)?;
         let listings = Listings {
@@ -118,18 +132,19 @@ impl AclFollower {
         };
         let mut plan = self.plan(&listings);
         let mut moved = BTreeSet::new();
-        let mut gaps = Vec::new();
+        let mut listing_failures = Vec::new();
         if plan.restrictions().next().is_some() {
             let side = Side::new(&sides.destination, "destination");
-            let mut groups = list_groups(&side, &mut gaps).await?;
+            let mut groups = list_groups(&side, &mut listing_failures).await?;
             groups.retain(|group| !["Empty", "Dead"].contains(&group.state.as_str()));
             moved = listings.moved_principals(groups.iter().map(|group| group.id.as_str()));
         }
         self.spare(&mut plan, &moved);
-        if let Some(gap) = gaps.first()
+        // If the list of groups is incomplete, any owner of a group may have moved unnoticed.
+        if let Some(failure) = listing_failures.first()
             && plan.postpone(&listings.group_owners()) > 0
         {
-            let warning = format!("--acls postpones restrictions for users of groups: {gap}");
+            let warning = format!("--acls postpones restrictions for users of groups: {failure}");
             access.warnings.push(warning);
         }
         for principal in BTreeSet::from_iter(self.spared.iter().map(|acl| &acl.principal)) {
@@ -139,7 +154,8 @@ impl AclFollower {
         }
         access.missing_acls = plan.withheld.iter().map(words).collect();
         access.extra_acls = plan.extra.iter().map(words).collect();
-        // Changes that forbid come first. If one is refused, nothing more is allowed on that type of resource.
+        // Restrictions come first. If one is refused, skip the changes that allow more on that type
+        // of resource.
         let mut blocked = BTreeSet::new();
         for (change, acls, permission, forbids) in [
             (Change::Add, &plan.add, AclPermission::Deny, true),
@@ -166,6 +182,7 @@ impl AclFollower {
         Ok(())
     }
 
+    /// Updates the absence counts from new listings, and plans the changes at the destination.
     fn plan(&mut self, listings: &Listings) -> Plan {
         let Listings {
             source,
@@ -194,15 +211,16 @@ impl AclFollower {
             match self.seen.get(acl) {
                 Some(absences) if *absences >= ABSENCES_MIN => plan.remove.push(acl.clone()),
                 Some(_) => {}
+                // This process has not tracked the ACL at the source, so it never removes it.
                 None => plan.extra.push(acl.clone()),
             }
         }
         plan
     }
 
-    /// Takes the changes out of the plan that would lock out an application that has moved.
-    /// Operators lock it out of the source, so that it can't go back by mistake.
-    fn spare(&mut self, plan: &mut Plan, moved: &BTreeSet<String>) {
+    /// Removes the changes from the plan that would lock out the `moved` principals. Operators lock
+    /// a moved application out of the source, so that it can't return by mistake.
+    fn spare/*>protect_moved_applications*/(&mut self, plan: &mut Plan, moved: &BTreeSet<String>) {
         let is_spared = |acl: &&Acl| self.spared.contains(*acl) || may_concern(acl, moved);
         self.spared = plan.restrictions().filter(is_spared).cloned().collect();
         plan.withhold(&self.spared);
@@ -210,8 +228,8 @@ impl AclFollower {
 }
 
 impl Plan {
-    /// Takes out the restrictions that may concern these principals, for this round only.
-    /// Returns their number.
+    /// Removes the restrictions that may affect these principals, for this round only. Returns
+    /// their number.
     fn postpone(&mut self, principals: &BTreeSet<String>) -> usize {
         let concerned = self
             .restrictions()
@@ -221,8 +239,8 @@ impl Plan {
         postponed.len()
     }
 
-    /// Takes out these restrictions, and the changes that would open more without them than the
-    /// source has ever allowed.
+    /// Removes these restrictions from the plan. Also removes the changes that would, without them,
+    /// allow more than the source has ever allowed.
     fn withhold(&mut self, restrictions: &BTreeSet<Acl>) {
         let scopes = BTreeSet::from_iter(
             restrictions
@@ -250,7 +268,7 @@ impl Plan {
         }));
     }
 
-    /// The changes that take a permission away.
+    /// Returns the planned changes that take a permission away: new denies and removed allows.
     fn restrictions(&self) -> impl Iterator<Item = &Acl> {
         let added = self
             .add
@@ -265,8 +283,8 @@ impl Plan {
 }
 
 impl Listings {
-    /// The principals that the destination allows to use a promoted topic, or one of the groups
-    /// that have members there.
+    /// Returns the principals whose applications may have moved to the destination. Its ACLs allow
+    /// them to use a promoted topic, or one of `groups`, which have members there.
     fn moved_principals<'a>(&'a self, groups: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
         let acls = AclIndex::of(self.destination.iter().cloned());
         let promoted = self
@@ -287,24 +305,28 @@ impl Listings {
         moved
     }
 
-    /// The principals that a group with members could show to have moved.
+    /// Returns the principals that the destination allows by name to use specific groups.
     fn group_owners(&self) -> BTreeSet<String> {
         let grants = self.destination.iter().filter(|acl| names_group_owner(acl));
         grants.map(|acl| acl.principal.clone()).collect()
     }
 
-    fn target(&self, acl: &Acl) -> Option<&MirrorTarget> {
+    /// Returns the mirror target of the ACL's topic, if the ACL names exactly one topic.
+    fn target/*>topic_target*/(&self, acl: &Acl) -> Option<&MirrorTarget> {
         self.targets.get(&acl.name).filter(|_| names_one_topic(acl))
     }
 
-    /// The source no longer decides about a promoted topic.
-    fn is_of_promoted(&self, acl: &Acl) -> bool {
+    /// Returns whether the ACL names a promoted topic, whose ACLs no longer follow the source.
+    fn is_of_promoted/*>names_promoted_topic*/(&self, acl: &Acl) -> bool {
         self.target(acl)
             .is_some_and(|target| target.role != Role::Mirror)
     }
 
-    /// The note can't decide this: a listing may show a fence that was lifted and erased a moment later. But a fence is
-    /// recorded before it is set, so a topic whose record has never changed has none.
+    /// Returns whether an ACL of the source may be part of a promotion's fence.
+    ///
+    /// The topic's note can't decide this: a listing may show a fence that was lifted and erased a
+    /// moment later. But a fence is recorded before it is set, so a topic whose target has never
+    /// changed has none.
     fn may_be_fence(&self, acl: &Acl) -> bool {
         let denies_write =
             acl.permission == AclPermission::Deny && acl.operation == AclOperation::Write;
@@ -312,14 +334,18 @@ impl Listings {
         denies_write && names_one_topic(acl) && acl.host == "*" && !is_untouched
     }
 
-    fn is_noted(&self, acl: &Acl) -> bool {
+    /// Returns whether the note of the ACL's topic lists its principal as fenced.
+    fn is_noted/*>is_recorded_fence*/(&self, acl: &Acl) -> bool {
         let note = self.target(acl).and_then(|target| Note::of(target).ok());
         note.is_some_and(|note| note.fence.contains(&acl.principal))
     }
 }
 
 impl Change {
-    /// Gives the ACLs that were refused one by one.
+    /// Creates or deletes the ACLs, and returns those that were refused individually.
+    ///
+    /// # Errors
+    /// If a request fails, or the login may not change ACLs at all.
     async fn apply(
         self,
         client: &Client,
@@ -345,15 +371,16 @@ impl Change {
     }
 }
 
-/// Whether a change of the ACL may affect one of these principals.
-fn may_concern(acl: &Acl, principals: &BTreeSet<String>) -> bool {
+/// Returns whether a change of the ACL may affect one of these principals.
+fn may_concern/*>may_affect*/(acl: &Acl, principals: &BTreeSet<String>) -> bool {
     principals.contains(&acl.principal)
         || (acl.principal == EVERYONE && !principals.is_empty())
         // Any user may have moved, and needs its own groups and transactional ids.
         || principals.contains(EVERYONE)
 }
 
-/// Whether the ACL tells whose members a group has. One for all groups or all users doesn't.
+/// Returns whether the ACL identifies the principal of a group's members. An ACL for all groups or
+/// all users doesn't.
 fn names_group_owner(acl: &Acl) -> bool {
     acl.resource == AclResource::Group
         && acl.permission == AclPermission::Allow
@@ -361,11 +388,13 @@ fn names_group_owner(acl: &Acl) -> bool {
         && acl.principal != EVERYONE
 }
 
+/// Returns whether the ACL applies to a single topic, by its literal name.
 fn names_one_topic(acl: &Acl) -> bool {
     acl.resource == AclResource::Topic && acl.pattern == AclPattern::Literal && acl.name != "*"
 }
 
-fn words(acl: &Acl) -> String {
+/// Formats an ACL for log lines and `mirror status`.
+fn words/*>format_acl*/(acl: &Acl) -> String {
     let Acl {
         principal,
         name,

@@ -1,11 +1,11 @@
-//! The plans of the ACL follower, listing by listing.
+//! Tests the plans that the ACL follower makes from successive listings.
 
 use corelog_base::TopicId;
 
 use super::*;
 use crate::permissions::permissions_test::acls;
 
-fn write(permission: AclPermission) -> Vec<Acl> {
+fn write/*>write_acl*/(permission: AclPermission) -> Vec<Acl> {
     vec![Acl {
         principal: "User:app".into(),
         permission,
@@ -96,7 +96,7 @@ fn a_promoted_topic_keeps_its_acls() {
     }
 }
 
-/// The plan after the source has shown the destination's ACLs once, and then `source` twice.
+/// Returns the plan after the source has listed the destination's ACLs once, and `source` twice.
 fn plan_after(source: &[Acl], destination: &[Acl], role: Role, groups: &[&str]) -> Plan {
     let mut follower = AclFollower::default();
     follower.plan(&listings(destination, destination, 1));

@@ -1,4 +1,5 @@
-//! The calls to one cluster. An answer has all that was asked for, or it is an error that names the cluster.
+//! Requests to one cluster of the pair. A result is either complete, or an error that names the
+//! cluster.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +14,14 @@ use crate::record::{Record, is_unchanged, partitions};
 use crate::wait::{Obstacle, Wait};
 use crate::{Error, Kind, Selection};
 
-pub(crate) type Each<T> = BTreeMap<TopicPartition, T>;
+/// A value for each partition.
+pub(crate) type Each/*>PerPartition*/<T> = BTreeMap<TopicPartition, T>;
 
+/// A client of the source or the destination, whose errors name that cluster.
 #[derive(Clone, Copy)]
-pub(crate) struct Cluster<'a> {
+pub(crate) struct Cluster/*>ClusterClient*/<'a> {
     pub client: &'a Client,
+    /// The cluster's name in messages, such as "source" or "destination".
     pub side: &'static str,
 }
 
@@ -36,12 +40,13 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    pub(crate) fn failed(self, what: &str, error: ClientError) -> Error {
-        Error::of(error, format!("{what} at the {}", self.side))
+    /// Wraps a client error with the failed `action`, a verb phrase, and this cluster's name.
+    pub(crate) fn failed/*>request_error*/(self, action: &str, error: ClientError) -> Error {
+        Error::of(error, format!("{action} at the {}", self.side))
     }
 
-    /// The topics that have a target, by name.
-    pub(crate) async fn mirrored(self) -> Result<BTreeMap<String, MirroredTopic>, Error> {
+    /// Lists the topics that have a mirror target, by name.
+    pub(crate) async fn mirrored/*>mirrored_topics*/(self) -> Result<BTreeMap<String, MirroredTopic>, Error> {
         let topics = self.client.mirrored_topics().await;
         let topics = topics.map_err(|error| self.failed("list the mirrors", error))?;
         Ok(topics
@@ -50,48 +55,58 @@ impl<'a> Cluster<'a> {
             .collect())
     }
 
-    /// Each pattern must match: a mistyped name would leave one topic of an application in the other cluster.
-    pub(crate) async fn select(self, patterns: &[String]) -> Result<Vec<Record>, Error> {
+    /// Reads the records of the mirrored or promoted topics that match the patterns.
+    ///
+    /// # Errors
+    /// `Refused` if a pattern matches no topic. A mistyped name would otherwise leave one topic of
+    /// an application in the other cluster.
+    pub(crate) async fn select/*>select_records*/(self, patterns: &[String]) -> Result<Vec<Record>, Error> {
         let selection = Selection::parse(patterns)?;
         let mut topics = self.mirrored().await?;
         for pattern in patterns {
-            let one = Selection::parse(std::slice::from_ref(pattern))?;
-            if !topics.keys().any(|name| one.matches(name)) {
-                let why = format!(
+            let single_pattern = Selection::parse(std::slice::from_ref(pattern))?;
+            if !topics.keys().any(|name| single_pattern.matches(name)) {
+                let message = format!(
                     "no mirrored topic matches '{pattern}'. 'corelog mirror status' lists them"
                 );
-                return Err(Error::new(Kind::Refused, why));
+                return Err(Error::new(Kind::Refused, message));
             }
         }
         topics.retain(|name, _| selection.matches(name));
         topics.into_values().map(Record::of).collect()
     }
 
-    /// This cluster's records of the topics with these names, where it has one.
-    pub(crate) async fn namesakes(
+    /// Reads this cluster's records of the topics that have the same names as `records`. Topics
+    /// without a mirror target are omitted.
+    pub(crate) async fn namesakes/*>read_records_by_name*/(
         self,
         records: &[Record],
     ) -> Result<BTreeMap<String, Record>, Error> {
         let mut topics = self.mirrored().await?;
-        let found = records
+        let matching = records
             .iter()
             .filter_map(|record| topics.remove_entry(record.name()));
-        found
+        matching
             .map(|(name, topic)| Ok((name, Record::of(topic)?)))
             .collect()
     }
 
-    pub(crate) async fn reread(self, records: &[Record]) -> Result<Vec<Record>, Error> {
-        let mut now = self.namesakes(records).await?;
-        let current = |record: &Record| {
-            let found = now
+    /// Reads the current versions of these topic records, in the same order.
+    ///
+    /// # Errors
+    /// `Refused` if a topic was deleted or recreated.
+    pub(crate) async fn reread/*>reload_records*/(self, records: &[Record]) -> Result<Vec<Record>, Error> {
+        let mut latest = self.namesakes(records).await?;
+        let reload = |record: &Record| {
+            let same_topic = latest
                 .remove(record.name())
-                .filter(|now| now.topic.id == record.topic.id);
-            found.ok_or_else(|| record.refusal(format_args!("it was deleted at the {}", self.side)))
+                .filter(|latest| latest.topic.id == record.topic.id);
+            same_topic.ok_or_else(|| record.refusal(format_args!("it was deleted at the {}", self.side)))
         };
-        records.iter().map(current).collect()
+        records.iter().map(reload).collect()
     }
 
+    /// Fails with `Refused` if a topic's revision or partition count differs from `records`.
     pub(crate) async fn check_unchanged(self, records: &[Record]) -> Result<(), Error> {
         if is_unchanged(records, &self.reread(records).await?) {
             Ok(())
@@ -103,8 +118,11 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Stores the records that `edit` changes, each by compare-and-set.
-    pub(crate) async fn change(
+    /// Applies `edit` to each topic record, and stores the changed ones by compare-and-set.
+    ///
+    /// # Errors
+    /// The first change that failed. `records` still reflects the changes that succeeded.
+    pub(crate) async fn change/*>update_records*/(
         self,
         records: &mut [Record],
         edit: impl Fn(&mut Record),
@@ -112,12 +130,12 @@ impl<'a> Cluster<'a> {
         let mut changed = Vec::new();
         let mut changes = Vec::new();
         for record in records {
-            let mut wanted = record.clone();
-            edit(&mut wanted);
-            if wanted.note != record.note || wanted.topic.target != record.topic.target {
-                wanted.topic.target.note = wanted.note.encode();
-                changes.push((wanted.topic.id, wanted.topic.target));
-                changed.push((record, wanted.note));
+            let mut edited = record.clone();
+            edit(&mut edited);
+            if edited.note != record.note || edited.topic.target != record.topic.target {
+                edited.topic.target.note = edited.note.encode();
+                changes.push((edited.topic.id, edited.topic.target));
+                changed.push((record, edited.note));
             }
         }
         let stored = self.client.alter_mirrors(&changes).await;
@@ -128,16 +146,16 @@ impl<'a> Cluster<'a> {
             match stored {
                 Ok(target) => (record.topic.target, record.note) = (target, note),
                 Err(error) => {
-                    let what = format!("change the role of topic '{}'", record.name());
-                    outcome = outcome.and(Err(self.failed(&what, error)));
+                    let action = format!("change the role of topic '{}'", record.name());
+                    outcome = outcome.and(Err(self.failed(&action, error)));
                 }
             }
         }
         outcome
     }
 
-    /// Requests metadata from all brokers, because one that is cut off names old leaders. Later
-    /// calls go to the newest leaders.
+    /// Requests the topics' metadata from all brokers, because an isolated broker reports stale
+    /// leaders. Later requests go to the newest leaders.
     pub(crate) async fn newest_metadata(self, topics: &[MirroredTopic]) -> Result<Metadata, Error> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let metadata = self
@@ -147,8 +165,8 @@ impl<'a> Cluster<'a> {
         metadata.map_err(|error| self.failed("describe the topics", error))
     }
 
-    /// The topics with these names, without those that don't exist.
-    pub(crate) async fn topics(
+    /// Reads the metadata of these topics, by name. Topics that don't exist are omitted.
+    pub(crate) async fn topics/*>describe_topics*/(
         self,
         records: &[Record],
     ) -> Result<BTreeMap<String, TopicMetadata>, Error> {
@@ -159,25 +177,27 @@ impl<'a> Cluster<'a> {
             .topics;
         topics.retain(|_, topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         if let Some((name, topic)) = topics.iter().find(|(_, topic)| !topic.error.is_none()) {
-            let why = format!(
+            let message = format!(
                 "describe topic '{name}' at the {}: {}",
                 self.side, topic.error
             );
-            return Err(Error::new(Kind::Refused, why));
+            return Err(Error::new(Kind::Refused, message));
         }
         Ok(topics)
     }
 
-    pub(crate) async fn standings(self, records: &[Record]) -> Result<Each<MirrorStanding>, Error> {
-        let asked = partitions(records);
-        self.complete(&asked, self.client.mirror_standings(&asked).await, Some)
+    /// Reads the mirroring status of each partition of these topics from its leader.
+    pub(crate) async fn standings/*>partition_statuses*/(self, records: &[Record]) -> Result<Each<MirrorStanding>, Error> {
+        let requested = partitions(records);
+        self.complete(&requested, self.client.mirror_standings(&requested).await, Some)
     }
 
-    /// Of all partitions that this cluster has of these topics, which may be more than the records say.
+    /// Reads the log end offset of each partition that these topics have in this cluster. There may
+    /// be more partitions than `records` count.
     pub(crate) async fn log_ends(self, records: &[Record]) -> Result<Each<Offset>, Error> {
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         for (name, topic) in self.topics(records).await? {
-            asked.extend(
+            requested.extend(
                 topic
                     .partitions
                     .keys()
@@ -185,34 +205,37 @@ impl<'a> Cluster<'a> {
             );
         }
         self.complete(
-            &asked,
-            self.client.log_ends(&asked).await,
-            |found: FoundOffset| found.offset,
+            &requested,
+            self.client.log_ends(&requested).await,
+            |listed: FoundOffset| listed.offset,
         )
     }
 
-    fn complete<A, T>(
+    /// Extracts a value from the response for each requested partition. Fails if a partition has an
+    /// error, no response or no value.
+    fn complete/*>require_all*/<A, T>(
         self,
-        asked: &[TopicPartition],
-        answers: impl IntoIterator<Item = (TopicPartition, Result<A, ClientError>)>,
-        pick: impl Fn(A) -> Option<T>,
+        requested: &[TopicPartition],
+        responses: impl IntoIterator<Item = (TopicPartition, Result<A, ClientError>)>,
+        extract: impl Fn(A) -> Option<T>,
     ) -> Result<Each<T>, Error> {
-        let mut answers: Each<_> = answers.into_iter().collect();
-        let answer = |at: &TopicPartition| {
-            let found = answers.remove(at).transpose();
-            let found = found.map_err(|error| self.failed(&format!("ask for {at}"), error))?;
+        let mut responses: Each<_> = responses.into_iter().collect();
+        let take_value = |partition: &TopicPartition| {
+            let response = responses.remove(partition).transpose();
+            let response = response.map_err(|error| self.failed(&format!("query {partition}"), error))?;
             let missing = || {
                 Error::new(
                     Kind::Refused,
-                    format!("the {} says nothing of {at}", self.side),
+                    format!("the {}'s response omits {partition}", self.side),
                 )
             };
-            Ok((at.clone(), found.and_then(&pick).ok_or_else(missing)?))
+            Ok((partition.clone(), response.and_then(&extract).ok_or_else(missing)?))
         };
-        asked.iter().map(answer).collect()
+        requested.iter().map(take_value).collect()
     }
 
-    /// Waits until each partition has committed the role of its record. Until then its leader may act on the old one.
+    /// Waits until each partition has committed its topic's target role. Until then, its leader may
+    /// act on the old role.
     pub(crate) async fn await_roles(
         self,
         records: &[Record],
@@ -224,16 +247,17 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    pub(crate) async fn lacks_role(self, records: &[Record]) -> Result<Obstacle, Error> {
-        let standings = self.standings(records).await?;
+    /// Describes the first partition that has not yet committed its topic's target role, if any.
+    pub(crate) async fn lacks_role/*>find_pending_role*/(self, records: &[Record]) -> Result<Obstacle, Error> {
+        let statuses = self.standings(records).await?;
         for record in records {
-            let wanted = (record.topic.target.generation, record.role());
-            for at in record.partitions() {
-                let standing = &standings[&at];
-                if (standing.generation, standing.role) != wanted {
+            let expected = (record.topic.target.generation, record.role());
+            for partition in record.partitions() {
+                let status = &statuses[&partition];
+                if (status.generation, status.role) != expected {
                     return Ok(Some(format!(
-                        "{at} has yet to take the role '{}' at the {}",
-                        wanted.1.name(),
+                        "{partition} has yet to take the role '{}' at the {}",
+                        expected.1.name(),
                         self.side
                     )));
                 }

@@ -11,18 +11,19 @@ use crate::cluster::Cluster;
 
 /// The topics that a comparison covers, and the switch that it prepares.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct Scope/*>ComparisonScope*/<'a> {
     pub sides: &'a Sides,
-    /// The destination's records of the topics, sorted by name.
+    /// The topics as the destination lists them, sorted by name.
     pub topics: &'a [MirroredTopic],
     /// The patterns that selected these topics. They may also match topics that have no mirror.
     pub selection: &'a crate::Selection,
     pub direction: SwitchDirection,
-    /// The flags of the command. None in `mirror run`, which prepares no particular switch.
+    /// The flags of the switch command. `None` in `mirror run`, which prepares no particular
+    /// switch.
     pub switch: Option<SwitchFlags<'a>>,
 }
 
-/// The cluster that takes the writes after a switch.
+/// The direction in which a switch moves the writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SwitchDirection {
     /// A promotion.
@@ -34,24 +35,28 @@ pub(crate) enum SwitchDirection {
 /// The flags of `promote` and `failback` that change what the switch needs.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct SwitchFlags<'a> {
+    /// `--reverse`: new records are mirrored back to the source after the promotion.
     pub reverse: bool,
+    /// `--no-fence`: the operator stops the source's producers instead of a fence.
     pub no_fence: bool,
+    /// `--new-offsets`: the failback appends records at whatever offsets the source assigns.
     pub new_offsets: bool,
     /// The mirror's principal at the source, if it is known.
     pub principal: Option<&'a str>,
 }
 
 impl SwitchDirection {
-    /// Whether the records of the destination's topic with this target flow in this direction.
-    pub(crate) fn carries(self, target: &MirrorTarget) -> bool {
+    /// Returns whether records are mirrored in this direction, given the target of the
+    /// destination's topic.
+    pub(crate) fn carries/*>is_flow_of*/(self, target: &MirrorTarget) -> bool {
         match self {
             Self::ToDestination => target.role == Role::Mirror,
             Self::ToSource => target.role != Role::Mirror && target.reverse,
         }
     }
 
-    /// The old primary and the new one.
-    pub(crate) fn clusters(self, sides: &Sides) -> (Cluster<'_>, Cluster<'_>) {
+    /// Returns clients of the old and the new primary, in this order.
+    pub(crate) fn clusters/*>primaries*/(self, sides: &Sides) -> (Cluster<'_>, Cluster<'_>) {
         let source = Cluster::source(&sides.source);
         let destination = Cluster::destination(&sides.destination);
         match self {
@@ -60,7 +65,7 @@ impl SwitchDirection {
         }
     }
 
-    /// The words for the old primary and the new one.
+    /// Returns the names that messages use for the old and the new primary, in this order.
     pub(crate) fn side_names(self) -> (&'static str, &'static str) {
         match self {
             Self::ToDestination => ("source", "destination"),
@@ -70,11 +75,12 @@ impl SwitchDirection {
 }
 
 impl Scope<'_> {
+    /// Returns whether the comparison prepares `failback --new-offsets`.
     pub(crate) fn has_new_offsets(&self) -> bool {
         self.switch.is_some_and(|flags| flags.new_offsets)
     }
 
-    /// The cluster that takes the writes before the switch.
+    /// Returns the cluster that accepts writes before the switch.
     pub(crate) fn old_primary(&self) -> &Client {
         match self.direction {
             SwitchDirection::ToDestination => &self.sides.source,
@@ -82,7 +88,7 @@ impl Scope<'_> {
         }
     }
 
-    /// The cluster that takes the writes after the switch.
+    /// Returns the cluster that accepts writes after the switch.
     pub(crate) fn new_primary(&self) -> &Client {
         match self.direction {
             SwitchDirection::ToDestination => &self.sides.destination,
@@ -91,18 +97,20 @@ impl Scope<'_> {
     }
 }
 
-/// Something that a client would see differently after a switch. The fields are keys of JSON.
+/// Something that a client would see differently after a switch. The field names are JSON keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Difference {
     pub kind: DifferenceKind,
     pub severity: Severity,
+    /// The affected topic, if there is a single one.
     pub topic: Option<String>,
+    /// The affected consumer or share group, if any.
     pub group: Option<String>,
-    /// A sentence without its full stop, which names the topic, partition or group.
+    /// A description that names the topic, partition or group, without a final period.
     pub message: String,
-    /// What an operator can do about it.
+    /// Advice on how an operator can resolve the difference.
     pub remedy: String,
-    /// It often ends by itself within seconds, so a switch waits before it refuses.
+    /// Whether it often resolves itself within seconds, so that a switch waits before it refuses.
     #[serde(skip)]
     pub(crate) is_transient: bool,
 }
@@ -118,17 +126,18 @@ pub enum DifferenceKind {
     Permissions,
 }
 
-/// What a planned switch does about a difference.
+/// The effect of a difference on a planned switch, from least to most severe.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// The switch names it and goes on, for example because a fact is unknown.
+    /// The switch reports the difference and continues, for example because a fact is unknown.
     Warning,
-    /// The switch carries it over behind the fence, or waits there until it is gone.
+    /// Once the old primary is fenced, the switch resolves the difference or waits until it is
+    /// gone.
     Pending,
     /// The switch refuses, unless `--accept` names the kind.
     Blocking,
-    /// The switch cannot work, and no flag accepts that.
+    /// The switch cannot work, and no flag overrides that.
     Fatal,
 }
 
@@ -141,12 +150,14 @@ impl DifferenceKind {
         Self::Permissions,
     ];
 
+    /// Returns the name that `--accept` and JSON use.
     pub fn name(self) -> &'static str {
         ["topics", "partitions", "groups", "settings", "permissions"][self as usize]
     }
 }
 
 impl Severity {
+    /// Returns the lower-case name that users see.
     pub fn name(self) -> &'static str {
         ["warning", "pending", "blocking", "fatal"][self as usize]
     }
@@ -169,21 +180,23 @@ impl Difference {
         }
     }
 
-    pub(crate) fn of_partition(at: &TopicPartition, severity: Severity, message: &str) -> Self {
+    /// Creates a difference of the kind `Partitions`, whose message starts with the partition.
+    pub(crate) fn of_partition/*>for_partition*/(partition: &TopicPartition, severity: Severity, message: &str) -> Self {
         Self::new(
             DifferenceKind::Partitions,
             severity,
-            format!("{at}: {message}"),
+            format!("{partition}: {message}"),
         )
-        .with_topic(&at.topic)
+        .with_topic(&partition.topic)
     }
 
+    /// Marks the difference as likely to resolve itself within seconds.
     pub(crate) fn transient(mut self) -> Self {
         self.is_transient = true;
         self
     }
 
-    /// Whether neither a flag nor waiting lets a switch go on.
+    /// Returns whether neither a flag nor waiting lets a switch continue.
     pub(crate) fn is_final(&self) -> bool {
         self.severity == Severity::Fatal && !self.is_transient
     }

@@ -1,22 +1,26 @@
-//! The one error of this crate.
+//! The error type of this crate.
 
 use std::fmt;
 
+/// The category of a mirror error.
 #[derive(Clone, Debug)]
-pub enum Kind {
-    /// A call to one of the clusters has failed.
+pub enum Kind/*>ErrorKind*/ {
+    /// A request to one of the clusters failed.
     Client(corelog_client::Error),
-    /// The state of a cluster doesn't allow it.
+    /// The state of a cluster doesn't allow the operation.
     Refused,
-    /// The caller asked for what cannot be.
+    /// The caller's arguments are invalid.
     Invalid,
+    /// A condition didn't hold, or a broker didn't respond, in time.
     TimedOut,
 }
 
+/// A failure of the mirror process or of a mirror command.
 #[derive(Clone, Debug)]
 pub struct Error {
     pub kind: Kind,
-    /// Names the cluster, and says what to do where that is known.
+    /// The message, which names the cluster and any known remedy. For a client error, it is the
+    /// operation that failed.
     pub context: String,
 }
 
@@ -28,11 +32,13 @@ impl Error {
         }
     }
 
-    /// `context` is a verb phrase that names the cluster, such as "list the source's groups".
-    pub(crate) fn of(error: corelog_client::Error, context: impl Into<String>) -> Self {
+    /// Wraps a client error. `context` is a verb phrase that names the cluster, such as "list the
+    /// source's groups".
+    pub(crate) fn of/*>from_client*/(error: corelog_client::Error, context: impl Into<String>) -> Self {
         Self::new(Kind::Client(error), context)
     }
 
+    /// Returns whether this is a client error that a retry may resolve.
     pub fn is_retriable(&self) -> bool {
         matches!(&self.kind, Kind::Client(error) if error.is_retriable())
     }

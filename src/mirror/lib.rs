@@ -1,10 +1,16 @@
-//! Mirrors topics of another cluster offset for offset, promotes them, and takes them back.
+//! Mirrors topics of another cluster at identical offsets, promotes them, and fails them back.
 //!
-//! It is a client of both clusters, on tokio, and never runs in a broker. It stores nothing: its position is the
-//! destination's log end, and what a command must remember is a [`Note`] in the destination's metadata.
+//! This crate is a client of both clusters, on tokio, and never runs in a broker. It has no storage
+//! of its own: its position is the destination's log end offset, and commands keep their state in a
+//! [`Note`] in the destination's metadata.
+//!
+//! The *source* and the *destination* keep their names in both directions. A topic's *primary* is
+//! the cluster that accepts its writes, and the other one is its *standby*. A *switch* (promotion,
+//! failover or failback) changes the primary. *Reverse mirroring*, which the manual calls the way
+//! back, sends the records of a promoted topic to the source.
 
 mod acls;
-pub mod back;
+pub mod back/*>reverse*/;
 mod cluster;
 mod comparison;
 mod copy;
@@ -14,11 +20,11 @@ pub mod groups;
 mod note;
 pub mod pair;
 mod permissions;
-mod record;
+mod record/*>topic_record*/;
 pub mod rules;
 mod run;
 mod selection;
-mod sides;
+mod sides/*>cluster_pair*/;
 mod status;
 pub mod switch;
 mod wait;

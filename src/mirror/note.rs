@@ -1,4 +1,4 @@
-//! What the commands remember of a topic. It is JSON in the topic's record, so keys may be added.
+//! The state that the mirror commands store per topic.
 
 use bytes::Bytes;
 use corelog_base::MirrorTarget;
@@ -6,44 +6,54 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Kind};
 
+/// The state that the mirror commands store in a topic's mirror target. It is JSON, so keys may be
+/// added.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Note {
+pub struct Note/*>TopicNote*/ {
     /// The id of the other cluster.
     pub source_cluster: String,
+    /// The progress of an unfinished switch.
     pub step: Step,
-    /// The principals that the fence denies Write on this topic at the source: a literal name, from any host.
+    /// The principals to which the fence denies Write at the source. Each has an ACL with the
+    /// topic's literal name, for any host.
     pub fence: Vec<String>,
-    /// The source's topic may have a fence, by ACLs or by its role. This is recorded before the fence is set.
+    /// Whether the source's topic may be fenced, by ACLs or by its role. This is recorded before
+    /// the fence is set.
     pub has_fence: bool,
     /// The id of the cluster whose promotion has fenced this topic, or has made it a mirror.
     pub fenced_by: Option<String>,
-    /// The operator has ended the way back, so the source has records beyond the promotion offset.
+    /// Whether the operator has ended reverse mirroring, which leaves the source with records
+    /// beyond the promotion offset.
     pub has_ended_reverse: bool,
 }
 
-/// A command that has started and not ended.
+/// The progress of a switch that has started on a topic. A repeated command resumes from here.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Step {
+pub enum Step/*>SwitchStep*/ {
+    /// No switch is in progress.
     #[default]
     None,
     Promoting,
     FailingBack,
-    /// The source's fence is being removed, so no promotion may count on it.
+    /// The source's fence is being removed, so no promotion may rely on it.
     Lifting,
 }
 
 impl Note {
+    /// Decodes the note of a mirror target.
+    ///
     /// # Errors
-    /// `Refused` if this version cannot read it.
-    pub fn of(target: &MirrorTarget) -> Result<Self, Error> {
+    /// `Refused` if this version cannot read the note.
+    pub fn of/*>from_target*/(target: &MirrorTarget) -> Result<Self, Error> {
         serde_json::from_slice(&target.note).map_err(|error| {
-            let why = format!("read the topic's mirror record: {error}. Use the corelog that wrote it, or a later one");
-            Error::new(Kind::Refused, why)
+            let message = format!("read the topic's mirror record: {error}. Use the corelog that wrote it, or a later one");
+            Error::new(Kind::Refused, message)
         })
     }
 
+    /// Encodes the note as JSON.
     pub fn encode(&self) -> Bytes {
         let text = serde_json::to_vec(self);
         text.expect("a note has only strings as keys").into()

@@ -1,4 +1,4 @@
-//! A topic's record in the metadata, with its note decoded.
+//! The metadata record of a mirrored or promoted topic, which the switch commands read and update.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -8,14 +8,17 @@ use corelog_client::{MirroredTopic, TopicPartition};
 
 use crate::{Error, Kind, Note, Step};
 
+/// A topic's mirror target in the cluster metadata, with its note decoded.
 #[derive(Clone)]
-pub(crate) struct Record {
+pub(crate) struct Record/*>TopicRecord*/ {
     pub topic: MirroredTopic,
+    /// The decoded form of `topic.target.note`.
     pub note: Note,
 }
 
 impl Record {
-    pub(crate) fn of(topic: MirroredTopic) -> Result<Self, Error> {
+    /// Decodes the topic's note. Fails with `Refused` if this version cannot read it.
+    pub(crate) fn of/*>decode*/(topic: MirroredTopic) -> Result<Self, Error> {
         let note = Note::of(&topic.target)?;
         Ok(Self { topic, note })
     }
@@ -24,25 +27,31 @@ impl Record {
         &self.topic.name
     }
 
+    /// Returns the topic's target role, which its partitions may not have reached yet.
     pub(crate) fn role(&self) -> Role {
         self.topic.target.role
     }
 
+    /// Returns whether the topic's records are mirrored back to the other cluster.
     pub(crate) fn is_reversed(&self) -> bool {
         self.topic.target.reverse
     }
 
+    /// Returns the target role, and the progress of an unfinished switch.
     pub(crate) fn state(&self) -> (Role, Step) {
         (self.role(), self.note.step)
     }
 
-    /// A command has started on the topic, and not ended.
+    /// Returns whether a switch has started on the topic and not finished.
     pub(crate) fn is_switching(&self) -> bool {
         self.note.step != Step::None
     }
 
-    pub(crate) fn enter(&mut self, role: Role, step: Step) {
-        (self.topic.target.role, self.note.step) = (role, step);
+    /// Sets the role and the step in memory, and clears the fields that don't apply to the new
+    /// role.
+    pub(crate) fn enter/*>set_state*/(&mut self, role: Role, step: Step) {
+        self.topic.target.role = role;
+        self.note.step = step;
         if role == Role::Writable {
             self.note.fenced_by = None;
         }
@@ -52,50 +61,56 @@ impl Record {
         }
     }
 
-    pub(crate) fn mirrors(&self, other: &Self) -> bool {
+    pub(crate) fn mirrors/*>is_mirror_of*/(&self, other: &Self) -> bool {
         self.role() == Role::Mirror && self.topic.target.source == other.topic.id
     }
 
-    pub(crate) fn wants_fence(&self) -> bool {
+    /// Returns whether the source should be fenced: a fence is recorded, and is not being lifted.
+    pub(crate) fn wants_fence/*>needs_fence*/(&self) -> bool {
         self.note.has_fence && self.note.step != Step::Lifting
     }
 
-    pub(crate) fn is_fenced_by(&self, cluster: &str) -> bool {
-        self.note.fenced_by.as_deref() == Some(cluster)
+    /// Returns whether a promotion in that cluster has fenced this topic, or made it a mirror.
+    pub(crate) fn is_fenced_by(&self, cluster_id: &str) -> bool {
+        self.note.fenced_by.as_deref() == Some(cluster_id)
     }
 
     pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         partitions_of(&self.topic).into_iter()
     }
 
-    pub(crate) fn refusal(&self, why: impl Display) -> Error {
-        Error::new(Kind::Refused, format!("topic '{}': {why}", self.name()))
+    /// Returns a `Refused` error that names this topic.
+    pub(crate) fn refusal(&self, reason: impl Display) -> Error {
+        Error::new(Kind::Refused, format!("topic '{}': {reason}", self.name()))
     }
 }
 
-pub(crate) fn partitions(records: &[Record]) -> Vec<TopicPartition> {
+/// Returns all partitions of these topics.
+pub(crate) fn partitions/*>all_partitions*/(records: &[Record]) -> Vec<TopicPartition> {
     records.iter().flat_map(Record::partitions).collect()
 }
 
-pub(crate) fn names(records: &[Record]) -> BTreeSet<String> {
+pub(crate) fn names/*>topic_names*/(records: &[Record]) -> BTreeSet<String> {
     records
         .iter()
         .map(|record| record.topic.name.clone())
         .collect()
 }
 
-pub(crate) fn those(records: &[Record], holds: impl Fn(&Record) -> bool) -> Vec<Record> {
+/// Returns clones of the topic records that satisfy the predicate.
+pub(crate) fn those/*>filter_records*/(records: &[Record], predicate: impl Fn(&Record) -> bool) -> Vec<Record> {
     records
         .iter()
-        .filter(|record| holds(record))
+        .filter(|record| predicate(record))
         .cloned()
         .collect()
 }
 
-/// Both lists have the same topics in the same order.
-pub(crate) fn is_unchanged(before: &[Record], now: &[Record]) -> bool {
+/// Returns whether all topics still have the same revision and partition count. Both lists must
+/// have the same topics in the same order.
+pub(crate) fn is_unchanged(before: &[Record], after: &[Record]) -> bool {
     let key = |record: &Record| (record.topic.target.revision, record.topic.partitions);
-    before.iter().map(key).eq(now.iter().map(key))
+    before.iter().map(key).eq(after.iter().map(key))
 }
 
 pub(crate) fn partitions_of(topic: &MirroredTopic) -> Vec<TopicPartition> {

@@ -1,4 +1,4 @@
-//! `mirror run`.
+//! The entry point of `mirror run`, which starts the tasks of the mirror process.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -12,22 +12,24 @@ use crate::copy::{Direction, Engine, Jobs, Side, Topics, View};
 use crate::wait::all;
 use crate::{Error, Selection, Sides, back, comparison};
 
+/// The options of `mirror run`.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
     pub topics: Selection,
+    /// Whether the source's ACLs are mirrored too.
     pub acls: bool,
-    /// Also follows a later log start, and settings that keep less.
+    /// Whether mirrors also follow an advanced log start, and settings that retain less data.
     pub follow_deletes: bool,
-    /// Bytes per second that are fetched.
+    /// The limit on fetched bytes per second, if any.
     pub rate: Option<u64>,
-    /// Of new topics. None is the destination's default.
+    /// The replication factor of new topics. `None` is the destination's default.
     pub replicas: Option<i16>,
 }
 
-/// Mirrors until it is dropped. It waits out outages of either cluster.
+/// Runs the mirror process until the future is dropped. It waits out outages of either cluster.
 ///
 /// # Errors
-/// If a cluster refuses at the start, or an address comes to lead to another cluster.
+/// If a cluster refuses a request at startup, or an address later leads to a different cluster.
 pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
     let source = Side {
         client: sides.source.clone(),
@@ -45,7 +47,7 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
         sides.source_cluster,
         sides.destination_cluster
     );
-    // Holder 0 claims nothing.
+    // The id under which this process claims partitions. Holder 0 claims nothing.
     let holder = entropy().max(1);
     let forward = Direction {
         from: from.clone(),
@@ -54,6 +56,7 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
         is_back: false,
     };
     let mut directions = vec![(forward.clone(), [source.clone(), destination.clone()])];
+    // A corelog source accepts mirrored batches, so the same engine also runs in reverse.
     if sides.source_has_roles {
         let back = Direction {
             from: to,
@@ -71,14 +74,14 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
         jobs.push(Jobs::new(&topics));
         tasks.spawn(topics.follow());
     }
-    let (lists, topics) = watch::channel(Arc::new(forward.topics()));
+    let (topics_sender, topics) = watch::channel(Arc::new(forward.topics()));
     tasks.spawn(View::follow(source_views));
     tasks.spawn(View::follow(destination_views));
     // These share a task, because tokio wakes the tasks that watch one view in random order. The
     // simulator could not replay that.
     tasks.spawn(async {
         let following = all(jobs.into_iter().map(Jobs::follow));
-        tokio::try_join!(following, list_topics(forward, lists)).map(drop)
+        tokio::try_join!(following, list_topics(forward, topics_sender)).map(drop)
     });
     tasks.spawn(comparison::follow(
         sides.clone(),
@@ -87,18 +90,19 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
         options.acls,
     ));
     tasks.spawn(back::follow(sides, topics, holder));
-    while let Some(ended) = tasks.join_next().await {
-        ended.unwrap_or_else(|error| resume_unwind(error.into_panic()))?;
+    while let Some(result) = tasks.join_next().await {
+        result.unwrap_or_else(|error| resume_unwind(error.into_panic()))?;
     }
     Ok(())
 }
 
-async fn list_topics(
+/// Publishes the pair's topics whenever the view of the destination changes.
+async fn list_topics/*>publish_topics*/(
     mut direction: Direction,
-    lists: watch::Sender<Arc<Vec<MirroredTopic>>>,
+    topics_sender: watch::Sender<Arc<Vec<MirroredTopic>>>,
 ) -> Result<(), Error> {
     while direction.to.changed().await.is_ok() {
-        lists.send_replace(Arc::new(direction.topics()));
+        topics_sender.send_replace(Arc::new(direction.topics()));
     }
     Ok(())
 }

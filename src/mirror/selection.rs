@@ -1,4 +1,4 @@
-//! Topics by pattern.
+//! Selects topics by glob patterns.
 
 use std::fmt;
 
@@ -8,30 +8,32 @@ use crate::{Error, Kind};
 
 /// Patterns of topic names, in which `*` stands for any characters and `?` for one.
 #[derive(Clone, Debug)]
-pub struct Selection {
+pub struct Selection/*>TopicSelection*/ {
     patterns: Vec<String>,
-    set: RegexSet,
+    /// The compiled patterns, in the order of `patterns`.
+    set/*>regexes*/: RegexSet,
 }
 
 impl Selection {
-    /// Ignores blanks around a pattern, and empty patterns beside others, as in `a, b,`.
+    /// Compiles the patterns. Ignores whitespace around a pattern, and empty patterns beside
+    /// others, as in `a, b,`.
     ///
     /// # Errors
     /// `Invalid` for a pattern that no topic's name can match.
     pub fn parse(patterns: &[String]) -> Result<Self, Error> {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*?".contains(c);
         let mut expressions = Vec::new();
-        let mut patterns = Vec::from_iter(patterns.iter().map(|one| one.trim().to_owned()));
-        if patterns.iter().any(|one| !one.is_empty()) {
-            patterns.retain(|one| !one.is_empty());
+        let mut patterns = Vec::from_iter(patterns.iter().map(|pattern| pattern.trim().to_owned()));
+        if patterns.iter().any(|pattern| !pattern.is_empty()) {
+            patterns.retain(|pattern| !pattern.is_empty());
         }
         for pattern in &patterns {
             if pattern.is_empty() || !pattern.chars().all(is_legal) {
-                let why = format!(
+                let message = format!(
                     "{pattern:?} is no pattern of topics: give a name, with * for any characters \
                      and ? for one, such as 'orders-*'. Patterns are not regular expressions"
                 );
-                return Err(Error::new(Kind::Invalid, why));
+                return Err(Error::new(Kind::Invalid, message));
             }
             let expression = pattern
                 .replace('.', r"\.")
@@ -52,14 +54,14 @@ impl Selection {
         self.patterns.iter().map(String::as_str)
     }
 
-    /// The first pattern that matches the topic.
+    /// Returns the first pattern that matches the topic.
     pub(crate) fn first_match(&self, topic: &str) -> Option<&str> {
         let index = self.set.matches(topic).into_iter().next()?;
         Some(&self.patterns[index])
     }
 
-    /// A sentence for each pattern that matches none of the source's topics, and for each that
-    /// would match more of them as a regular expression, which is what MirrorMaker takes.
+    /// Returns a warning for each pattern that matches none of the source's topics, and for each
+    /// that would match more of them as a regular expression, which is MirrorMaker's syntax.
     pub(crate) fn warnings(&self, topics: &[&str]) -> Vec<String> {
         let mut warnings = Vec::new();
         for pattern in self.unmatched(topics) {
@@ -69,29 +71,29 @@ impl Selection {
             ));
         }
         for pattern in self.patterns().filter(|pattern| pattern.contains(".*")) {
-            let Ok(meant) = Self::parse(&[pattern.replace(".*", "*")]) else {
+            let Ok(intended) = Self::parse(&[pattern.replace(".*", "*")]) else {
                 continue;
             };
             let missed = topics
                 .iter()
-                .find(|name| meant.matches(name) && !self.matches(name));
+                .find(|name| intended.matches(name) && !self.matches(name));
             if let Some(missed) = missed {
                 warnings.push(format!(
                     "'{pattern}' is not a regular expression: its dot matches only a dot, so it \
-                     leaves out topics such as '{missed}'. Did you mean {meant}?"
+                     leaves out topics such as '{missed}'. Did you mean {intended}?"
                 ));
             }
         }
         warnings
     }
 
-    /// The patterns that match none of these topics.
+    /// Returns the patterns that match none of these topics.
     pub fn unmatched(&self, topics: &[&str]) -> Vec<&str> {
-        let mut left = Vec::from_iter(self.patterns.iter().map(|pattern| Some(pattern.as_str())));
+        let mut remaining = Vec::from_iter(self.patterns.iter().map(|pattern| Some(pattern.as_str())));
         for index in topics.iter().flat_map(|topic| self.set.matches(topic)) {
-            left[index] = None;
+            remaining[index] = None;
         }
-        left.into_iter().flatten().collect()
+        remaining.into_iter().flatten().collect()
     }
 }
 
@@ -119,12 +121,12 @@ mod tests {
     #[test]
     fn a_pattern_covers_the_name_and_a_dot_is_a_dot() {
         let selection = Selection::parse(&["a.*".into(), "b?".into()]).unwrap();
-        let found =
+        let matches =
             ["a.", "a.x", "b1", "ax", "b", "b12", "xb1"].map(|name| selection.matches(name));
-        assert_eq!(found, [true, true, true, false, false, false, false]);
+        assert_eq!(matches, [true, true, true, false, false, false, false]);
         assert_eq!(selection.unmatched(&["a.x", "c"]), ["b?"]);
-        for wrong in ["", "a|b", "^a", "a b"] {
-            assert!(Selection::parse(&[wrong.into()]).is_err(), "{wrong}");
+        for invalid in ["", "a|b", "^a", "a b"] {
+            assert!(Selection::parse(&[invalid.into()]).is_err(), "{invalid}");
         }
     }
 }

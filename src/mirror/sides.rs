@@ -1,31 +1,34 @@
-//! The two clusters.
+//! The clients and identities of the source and the destination.
 
 use corelog_client::{Client, Kind as ClientKind, TopicFilter};
 
 use crate::{Error, Kind};
 
-/// The names stay on the way back, when records go from the destination to the source.
+/// The clients and ids of the source and the destination. The clusters keep these names during
+/// reverse mirroring, when records flow from the destination to the source.
 #[derive(Clone)]
-pub struct Sides {
+pub struct Sides/*>ClusterPair*/ {
     pub source: Client,
-    pub source_cluster: String,
-    /// The source is a corelog whose topics can take roles.
+    pub source_cluster/*>source_cluster_id*/: String,
+    /// Whether the source is a corelog cluster whose topics can have mirror roles.
     pub source_has_roles: bool,
     pub destination: Client,
-    pub destination_cluster: String,
+    pub destination_cluster/*>destination_cluster_id*/: String,
 }
 
 impl Sides {
+    /// Reads the ids of both clusters, and checks whether the source supports mirror roles.
+    ///
     /// # Errors
-    /// `Invalid` if both are one cluster; what a cluster refuses.
-    pub async fn of(source: Client, destination: Client) -> Result<Self, Error> {
-        let source_cluster = cluster_id(&source, "source").await?;
-        let destination_cluster = cluster_id(&destination, "destination").await?;
-        if source_cluster == destination_cluster {
-            let why = format!(
-                "the source and the destination are one cluster, {source_cluster}: name the destination with -b or -F"
+    /// `Invalid` if both clients lead to the same cluster. `Client` if a request fails.
+    pub async fn of/*>identify*/(source: Client, destination: Client) -> Result<Self, Error> {
+        let source_cluster_id = cluster_id(&source, "source").await?;
+        let destination_cluster_id = cluster_id(&destination, "destination").await?;
+        if source_cluster_id == destination_cluster_id {
+            let message = format!(
+                "the source and the destination are one cluster, {source_cluster_id}: name the destination with -b or -F"
             );
-            return Err(Error::new(Kind::Invalid, why));
+            return Err(Error::new(Kind::Invalid, message));
         }
         let source_has_roles = match source.mirrored_topics().await {
             Ok(_) => true,
@@ -34,17 +37,17 @@ impl Sides {
         };
         Ok(Self {
             source,
-            source_cluster,
+            source_cluster: source_cluster_id,
             source_has_roles,
             destination,
-            destination_cluster,
+            destination_cluster: destination_cluster_id,
         })
     }
 }
 
-async fn cluster_id(client: &Client, side: &str) -> Result<String, Error> {
+async fn cluster_id/*>read_cluster_id*/(client: &Client, side: &str) -> Result<String, Error> {
     let metadata = client.metadata(TopicFilter::None).await;
     let metadata = metadata.map_err(|error| Error::of(error, format!("describe the {side}")))?;
-    let unnamed = || Error::new(Kind::Refused, format!("the {side} has no cluster id"));
-    metadata.cluster_id.ok_or_else(unnamed)
+    let missing_id = || Error::new(Kind::Refused, format!("the {side} has no cluster id"));
+    metadata.cluster_id.ok_or_else(missing_id)
 }

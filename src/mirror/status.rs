@@ -1,4 +1,5 @@
-//! How the mirrors stand, by what the destination's leaders have heard. It never asks the source.
+//! `mirror status`: summarizes the reports that the destination's leaders have received. It never
+//! contacts the source.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,53 +14,65 @@ use crate::groups::Side;
 use crate::record::partitions_of;
 use crate::{Difference, Error, Note, Selection, Step, pair};
 
-/// Why a group is safe to move.
-const EQUAL: &str = "it has no members, and its offsets are equal";
-const OLD_PROCESS: &str =
+/// The reason that is shown for a group that is safe to move.
+const EQUAL/*>SAFE_TO_MOVE_REASON*/: &str = "it has no members, and its offsets are equal";
+const OLD_PROCESS/*>OLD_PROCESS_WARNING*/: &str =
     "a 'corelog mirror run' of version 0.3.0 compares only the offsets of groups: upgrade it";
-/// Four rounds. An older verdict calls no group safe.
+/// The age beyond which a verdict no longer makes a group safe to move: four comparison rounds.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(20);
 
-/// The names of the fields are the keys of `mirror status --format json`.
+/// The result of `mirror status`. The field names are the keys of `--format json`.
 #[derive(Default, Debug, Serialize)]
 #[non_exhaustive]
-pub struct Status {
+pub struct Status/*>MirrorStatus*/ {
     pub topics: Vec<TopicStatus>,
     pub groups: Vec<GroupStatus>,
-    /// What `mirror run` last found, the most severe first.
+    /// The differences that `mirror run` last found, the most severe first.
     pub differences: Vec<ReportedDifference>,
+    /// The SCRAM users that only the source has.
     pub missing_users: BTreeSet<String>,
-    /// ACLs of the source that were left out, because they may be of a fence.
+    /// The source's ACLs that were not mirrored, for example because they may be part of a fence.
     pub missing_acls: BTreeSet<String>,
+    /// The ACLs that only the destination has.
     pub extra_acls: BTreeSet<String>,
     pub warnings: BTreeSet<String>,
-    /// The partitions whose leaders didn't answer.
+    /// The partitions whose leaders didn't respond, as `topic/index`.
     #[serde(skip)]
     pub offline: Vec<String>,
 }
 
+/// One topic's row in `mirror status`.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct TopicStatus {
     pub topic: String,
+    /// The name of the target role, or `promoting` until all partitions have become writable.
     pub role: &'static str,
-    /// Of its worst partition: a [`CopyState`], `silent`, `offline`, or `idle` if nothing is to be mirrored.
+    /// The state of the worst partition: a [`CopyState`], `silent`, `offline`, or `idle` if there
+    /// is nothing to mirror.
     pub state: &'static str,
+    /// Whether the topic's records are mirrored back to the source.
     pub reverse: bool,
-    /// The sum over its partitions. Both lags are None unless all partitions are running.
+    /// The total lag of all partitions. Both lags are `None` unless all partitions are running.
     pub lag_records: Option<u64>,
-    /// The largest of its partitions.
+    /// The largest lag of any partition.
     pub lag_seconds: Option<f64>,
+    /// The number of offsets that the source deleted before they were mirrored.
     pub skipped_offsets: u64,
+    /// A description of an unfinished switch and of the worst partition's problem, or empty.
     pub message: String,
 }
 
+/// One group's row in `mirror status`.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct GroupStatus {
     pub group: String,
+    /// Whether the group's consumers can be restarted against the other cluster.
     pub safe_to_move: bool,
-    pub why: String,
+    /// The reason for the value of `safe_to_move`.
+    #[serde(rename = "why")]
+    pub why/*>reason*/: String,
 }
 
 /// A difference that `mirror run` has found.
@@ -68,13 +81,13 @@ pub struct GroupStatus {
 pub struct ReportedDifference {
     #[serde(flatten)]
     pub difference: Difference,
-    /// The time since the comparison. None for a finding that is stored in the metadata.
+    /// The time since the comparison. `None` for a finding that is stored in the metadata.
     pub age_seconds: Option<f64>,
 }
 
 impl ReportedDifference {
-    /// Its age in words.
-    pub fn when(&self) -> String {
+    /// Formats the age for an operator, such as "found 5 s ago".
+    pub fn when/*>format_age*/(&self) -> String {
         match self.age_seconds {
             Some(age) => format!("found {age:.0} s ago"),
             None => "on record".to_owned(),
@@ -82,10 +95,11 @@ impl ReportedDifference {
     }
 }
 
-/// Shows the selected topics, or all, and the groups that read them. A group is judged by all of its topics.
+/// Returns the status of the selected topics, or of all, and of the groups that read them. A group
+/// is assessed by all of its topics, also by those outside the selection.
 ///
 /// # Errors
-/// If the cluster cannot be asked, or refuses.
+/// If the cluster is unreachable, or refuses a request.
 pub async fn status(destination: &Client, selection: Option<&Selection>) -> Result<Status, Error> {
     let topics = destination.mirrored_topics().await;
     let mut topics = topics.map_err(|error| Error::of(error, "list the destination's mirrors"))?;
@@ -93,11 +107,11 @@ pub async fn status(destination: &Client, selection: Option<&Selection>) -> Resu
     let side = Side::new(destination, "destination");
     let cluster_id = side.metadata(&topics).await?.cluster_id.unwrap_or_default();
     let partitions: Vec<_> = topics.iter().flat_map(partitions_of).collect();
-    let mut standings = side.standings(&partitions).await?;
+    let mut statuses = side.standings(&partitions).await?;
     let views = topics.into_iter().map(|topic| View {
         partitions: partitions_of(&topic)
             .iter()
-            .map(|at| standings.remove(at))
+            .map(|partition| statuses.remove(partition))
             .collect(),
         is_shown: selection.is_none_or(|selection| selection.matches(&topic.name)),
         topic,
@@ -114,9 +128,9 @@ pub async fn status(destination: &Client, selection: Option<&Selection>) -> Resu
     if let Some(selection) = selection {
         let shown: BTreeSet<_> = status.groups.iter().map(|row| &row.group).collect();
         let details = views.iter().filter_map(View::detail);
-        let known: BTreeSet<_> = details
+        let compared_groups: BTreeSet<_> = details
             .flat_map(|(detail, _)| detail.groups)
-            .map(|one| one.group)
+            .map(|verdict| verdict.group)
             .collect();
         status
             .differences
@@ -125,22 +139,23 @@ pub async fn status(destination: &Client, selection: Option<&Selection>) -> Resu
                     (Some(group), _) if shown.contains(group) => true,
                     (_, Some(topic)) => selection.matches(topic),
                     // A group that could not be read may read any topic.
-                    (group, None) => group.as_ref().is_none_or(|group| !known.contains(group)),
+                    (group, None) => group.as_ref().is_none_or(|group| !compared_groups.contains(group)),
                 }
             });
     }
     Ok(status)
 }
 
-/// The differences that the leaders and the metadata have, each once, with its smallest age.
-fn differences(views: &[View], stored: Vec<Difference>) -> Vec<ReportedDifference> {
+/// Merges the differences that the leaders report with the `stored` ones, the most severe first.
+/// Each appears once, with its smallest age.
+fn differences/*>merge_differences*/(views: &[View], stored: Vec<Difference>) -> Vec<ReportedDifference> {
     let mut by_message: BTreeMap<String, ReportedDifference> = BTreeMap::new();
     for (detail, since_sent) in views.iter().filter_map(View::detail) {
         for AgedDifference { difference, age_ms } in detail.differences {
             let age = since_sent.saturating_add(Duration::from_millis(age_ms));
             let age_seconds = Some(age.as_secs_f64());
-            let known = by_message.get(&difference.message);
-            if known.is_none_or(|known| age_seconds < known.age_seconds) {
+            let previous = by_message.get(&difference.message);
+            if previous.is_none_or(|previous| age_seconds < previous.age_seconds) {
                 by_message.insert(
                     difference.message.clone(),
                     ReportedDifference {
@@ -159,29 +174,37 @@ fn differences(views: &[View], stored: Vec<Difference>) -> Vec<ReportedDifferenc
                 age_seconds: None,
             });
     }
-    let mut all: Vec<_> = by_message.into_values().collect();
-    all.sort_by_key(|one| (Reverse(one.difference.severity), one.difference.kind));
-    all
+    let mut merged: Vec<_> = by_message.into_values().collect();
+    merged.sort_by_key(|reported| (Reverse(reported.difference.severity), reported.difference.kind));
+    merged
 }
 
-struct View {
+/// A topic of the destination, with the status that its leaders returned.
+struct View/*>TopicView*/ {
     topic: MirroredTopic,
-    /// By index. None if it is offline.
+    /// The status of each partition, by index. `None` if the partition is offline.
     partitions: Vec<Option<MirrorStanding>>,
+    /// Whether the topic is in the user's selection.
     is_shown: bool,
 }
 
-/// The worst is last.
+/// A partition's mirroring state as `mirror status` shows it, ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum State/*>PartitionState*/ {
+    /// There is nothing to mirror.
     Idle,
-    Going(CopyState),
+    /// The mirror process reports that it is running or retrying.
+    Going/*>Active*/(CopyState),
+    /// No mirror process has reported recently.
     Silent,
+    /// The partition's leader didn't respond.
     Offline,
+    /// The mirror process has reported a stop, or stranded records.
     Halted(CopyState),
 }
 
 impl State {
+    /// Returns the lower-case name that users see.
     fn name(self) -> &'static str {
         match self {
             Self::Idle => "idle",
@@ -197,20 +220,24 @@ impl View {
         self.topic.target.role == Role::Mirror
     }
 
-    fn needs_process(&self) -> bool {
+    /// Returns whether the topic is mirrored in either direction, which needs `mirror run`.
+    fn needs_process/*>needs_mirror_process*/(&self) -> bool {
         self.is_mirror() || self.topic.target.reverse
     }
 
-    fn state_of(&self, partition: Option<&MirrorStanding>, cluster_id: &str) -> (State, String) {
-        let Some(standing) = partition else {
+    /// Returns a partition's state, and a message that may be empty. `partition` is `None` if it is
+    /// offline.
+    fn state_of/*>partition_state*/(&self, partition: Option<&MirrorStanding>, cluster_id: &str) -> (State, String) {
+        let Some(status) = partition else {
             return (State::Offline, "its leader doesn't answer".to_owned());
         };
         let explain = |report: &MirrorReport| report.explain(self.topic.target.role, cluster_id);
-        let current = standing.report.as_ref().filter(|(report, age)| {
+        // A report of a stop or of stranded records never expires.
+        let current = status.report.as_ref().filter(|(report, age)| {
             report.state >= CopyState::Stopped || *age < MirrorReport::SILENCE_MAX
         });
         match current.map(|(report, _)| report) {
-            // A way back that was ended may have left its last report.
+            // Reverse mirroring that was ended may have left its last report.
             Some(report) if report.state == CopyState::Stopped && !self.needs_process() => {
                 (State::Idle, String::new())
             }
@@ -223,20 +250,22 @@ impl View {
                 format!("stranded records would go unnoticed: {}", explain(report)),
             ),
             None if self.needs_process() => {
-                let why = "no process reports. Is 'corelog mirror run' running?";
-                (State::Silent, why.to_owned())
+                let message = "no process reports. Is 'corelog mirror run' running?";
+                (State::Silent, message.to_owned())
             }
             _ => (State::Idle, String::new()),
         }
     }
 
-    fn row(&self, cluster_id: &str) -> TopicStatus {
+    /// Summarizes the topic's partitions as its row in `mirror status`.
+    fn row/*>topic_status*/(&self, cluster_id: &str) -> TopicStatus {
         let target = &self.topic.target;
         let states = self
             .partitions
             .iter()
-            .map(|one| self.state_of(one.as_ref(), cluster_id))
+            .map(|status| self.state_of(status.as_ref(), cluster_id))
             .enumerate();
+        // `max_by_key` returns the last maximum, so reversing selects the lowest partition index.
         let worst = states
             .rev()
             .max_by_key(|(_, (state, message))| (*state, !message.is_empty()));
@@ -252,15 +281,15 @@ impl View {
         if !message.is_empty() {
             messages.push(format!("partition {index}: {message}"));
         }
-        let standings = || self.partitions.iter().flatten();
+        let statuses = || self.partitions.iter().flatten();
         let reports = || {
-            standings()
-                .filter_map(|one| one.report.as_ref())
+            statuses()
+                .filter_map(|status| status.report.as_ref())
                 .map(|(report, _)| report)
         };
         let is_running = state == State::Going(CopyState::Running);
         let is_promoting = target.role == Role::Writable
-            && standings().any(|one| matches!(one.role, Role::Mirror | Role::Promoting));
+            && statuses().any(|status| matches!(status.role, Role::Mirror | Role::Promoting));
         let role = if is_promoting {
             Role::Promoting
         } else {
@@ -284,15 +313,17 @@ impl View {
         }
     }
 
-    /// The last comparison in this role, with the time since it was sent.
-    fn detail(&self) -> Option<(Detail, Duration)> {
+    /// Returns the last comparison report for the topic's current role, and the time since it was
+    /// sent.
+    fn detail/*>comparison_report*/(&self) -> Option<(Detail, Duration)> {
         let (bytes, age) = self.partitions.first()?.as_ref()?.detail.as_ref()?;
         let detail: Detail = serde_json::from_slice(bytes).ok()?;
         (detail.generation == self.topic.target.generation).then_some((detail, *age))
     }
 }
 
-fn summary(views: &[View], cluster_id: &str) -> Status {
+/// Builds the status of topics, groups, users and ACLs. It leaves `differences` empty.
+fn summary/*>summarize*/(views: &[View], cluster_id: &str) -> Status {
     let mut status = Status::default();
     let mut groups: BTreeMap<String, Vec<(&View, Verdict)>> = BTreeMap::new();
     let mut unchecked = Vec::new();
@@ -306,7 +337,7 @@ fn summary(views: &[View], cluster_id: &str) -> Status {
                 .partitions
                 .iter()
                 .enumerate()
-                .filter(|(_, one)| one.is_none());
+                .filter(|(_, partition)| partition.is_none());
             status
                 .offline
                 .extend(offline.map(|(index, _)| format!("{name}/{index}")));
@@ -352,14 +383,15 @@ fn summary(views: &[View], cluster_id: &str) -> Status {
     status
 }
 
-/// The warning about the topics without a current comparison. It names only a shown topic.
+/// Returns a warning about the topics that lack a current comparison. It never names a topic
+/// outside the selection.
 fn unchecked_warning(views: &[View], unchecked: &[&str]) -> Option<String> {
     let unchecked: BTreeSet<&str> = unchecked.iter().copied().collect();
     let mut shown = views
         .iter()
         .filter(|view| view.is_shown && unchecked.contains(view.topic.name.as_str()));
     let Some(first) = shown.next() else {
-        // Only a few topics carry the findings that concern all.
+        // Only a few topics carry the findings that concern all topics.
         let text = "there is no current and complete list for some topics outside the selection, \
                     so differences that concern all topics, such as missing users, may be unknown";
         return (!unchecked.is_empty()).then(|| text.to_owned());
@@ -376,9 +408,10 @@ fn unchecked_warning(views: &[View], unchecked: &[&str]) -> Option<String> {
     ))
 }
 
-/// Joins the verdicts of a group's topics, which may be from several processes.
-fn judged(group: String, verdicts: &[(&View, Verdict)], unchecked: &[&str]) -> GroupStatus {
-    // While one of its topics is a mirror, the question is whether it can move here.
+/// Merges the verdicts of a group's topics, which may come from several processes. `unchecked`
+/// lists the topics that lack a current comparison.
+fn judged/*>merge_verdicts*/(group: String, verdicts: &[(&View, Verdict)], unchecked: &[&str]) -> GroupStatus {
+    // While one of its topics is a mirror, only the move to the destination counts.
     let is_forward = verdicts.iter().any(|(view, _)| view.is_mirror());
     let mut counted = verdicts
         .iter()
@@ -387,7 +420,7 @@ fn judged(group: String, verdicts: &[(&View, Verdict)], unchecked: &[&str]) -> G
     let reads_more = verdicts
         .iter()
         .any(|(_, verdict)| verdict.topics > verdicts.len());
-    let (safe_to_move, why) = match (obstacle, unchecked.first()) {
+    let (safe_to_move, reason) = match (obstacle, unchecked.first()) {
         (Some(obstacle), _) => (false, obstacle),
         _ if !reads_more => (true, EQUAL.to_owned()),
         (None, Some(topic)) => (
@@ -407,7 +440,7 @@ fn judged(group: String, verdicts: &[(&View, Verdict)], unchecked: &[&str]) -> G
     GroupStatus {
         group,
         safe_to_move,
-        why: format!("{direction}{why}"),
+        why: format!("{direction}{reason}"),
     }
 }
 

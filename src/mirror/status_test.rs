@@ -1,22 +1,22 @@
-//! What `status` makes of late, partial and missing reports.
+//! Tests how `status` handles stale, partial and missing reports.
 
 use corelog_base::{MirrorTarget, TopicId};
 
 use super::*;
 
-/// A running mirror. Its one group has offsets in so many topics.
-fn view(obstacle: Option<&str>, topics: usize) -> View {
+/// Returns a running mirror, whose only group has offsets in `topic_count` topics.
+fn view(obstacle: Option<&str>, topic_count: usize) -> View {
     let verdict = Verdict {
         group: "g".into(),
         obstacle: obstacle.map(str::to_owned),
-        topics,
+        topics: topic_count,
     };
     let detail = Detail {
         generation: 1,
         groups: vec![verdict],
         ..Default::default()
     };
-    let standing = MirrorStanding {
+    let partition = MirrorStanding {
         role: Role::Mirror,
         report: Some(Default::default()),
         detail: Some((detail.encode(), Duration::ZERO)),
@@ -37,13 +37,13 @@ fn view(obstacle: Option<&str>, topics: usize) -> View {
             partitions: 1,
             target,
         },
-        partitions: vec![Some(standing)],
+        partitions: vec![Some(partition)],
         is_shown: true,
     }
 }
 
-/// The topic's state and lag, and whether the group is safe.
-fn after(change: impl FnOnce(&mut MirrorStanding)) -> (&'static str, Option<u64>, bool) {
+/// Applies `change`, and returns the topic's state and lag, and whether the group is safe to move.
+fn after/*>status_after*/(change: impl FnOnce(&mut MirrorStanding)) -> (&'static str, Option<u64>, bool) {
     let mut view = view(None, 1);
     change(view.partitions[0].as_mut().unwrap());
     let status = summary(&[view], "b");
@@ -55,20 +55,20 @@ fn after(change: impl FnOnce(&mut MirrorStanding)) -> (&'static str, Option<u64>
 }
 
 #[test]
-fn old_news_is_never_safe() {
+fn old_news_is_never_safe/*>a_stale_report_is_never_safe*/() {
     let old = Duration::from_secs(31);
     assert_eq!(after(|_| {}), ("running", Some(0), true));
-    assert_eq!(after(|one| one.report = None), ("silent", None, false));
+    assert_eq!(after(|partition| partition.report = None), ("silent", None, false));
     assert_eq!(
-        after(|one| one.report.as_mut().unwrap().1 = old),
+        after(|partition| partition.report.as_mut().unwrap().1 = old),
         ("silent", None, false)
     );
     assert_eq!(
-        after(|one| one.detail.as_mut().unwrap().1 = old),
+        after(|partition| partition.detail.as_mut().unwrap().1 = old),
         ("running", Some(0), false)
     );
     assert_eq!(
-        after(|one| one.report.as_mut().unwrap().0.state = CopyState::Stopped),
+        after(|partition| partition.report.as_mut().unwrap().0.state = CopyState::Stopped),
         ("stopped", None, false)
     );
 }
@@ -134,11 +134,11 @@ fn a_difference_is_shown_once_with_its_whole_age() {
 }
 
 #[test]
-fn a_promoted_topic_whose_source_refuses_says_so() {
+fn a_promoted_topic_whose_source_refuses_says_so/*>a_promoted_topic_reports_that_its_source_refuses*/() {
     let mut view = view(None, 1);
     view.topic.target.role = Role::Writable;
-    let standing = view.partitions[0].as_mut().unwrap();
-    standing.report.as_mut().unwrap().0.state = CopyState::Retrying;
+    let partition = view.partitions[0].as_mut().unwrap();
+    partition.report.as_mut().unwrap().0.state = CopyState::Retrying;
     assert!(view.row("b").message.contains("would go unnoticed"));
 }
 

@@ -1,4 +1,4 @@
-//! Waits for a condition, and for many calls.
+//! Polls for a condition with a timeout, and runs many requests concurrently.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -9,24 +9,30 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Error, Kind};
 
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// For a change that is committed, and only has to reach the brokers.
-const SPREAD_MAX: Duration = Duration::from_secs(60);
-/// A look may wait 5 s by design. After a longer one, the obstacle before it is no longer the cause.
-const SLOW_LOOK: Duration = Duration::from_secs(6);
-const CALLS_MAX: usize = 32;
+/// The pause between two checks of a condition.
+pub(crate) const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(200);
+/// The time that a committed metadata change may take to reach all brokers.
+const SPREAD_MAX/*>PROPAGATION_TIMEOUT*/: Duration = Duration::from_secs(60);
+/// The duration beyond which a check, and not the last obstacle, is reported as the cause of a
+/// timeout. A check may wait 5 s by design.
+const SLOW_LOOK/*>SLOW_CHECK_THRESHOLD*/: Duration = Duration::from_secs(6);
+/// The maximum number of futures that [`all`] runs at once.
+const CALLS_MAX/*>CONCURRENT_CALLS_MAX*/: usize = 32;
 
-/// Why the caller must go on waiting. None once its condition holds.
+/// The reason why the caller must keep waiting, or `None` once its condition holds.
 pub(crate) type Obstacle = Option<String>;
 
-pub(crate) struct Wait {
+/// Paces the repeated checks of conditions, within one overall timeout.
+pub(crate) struct Wait/*>Poller*/ {
     started: Instant,
+    /// The timeout, counted from `started`.
     time_max: Duration,
-    last: Obstacle,
+    /// The result of the last check, which explains a timeout.
+    last/*>last_obstacle*/: Obstacle,
 }
 
 impl Wait {
-    pub(crate) fn lasting(time_max: Duration) -> Self {
+    pub(crate) fn lasting/*>with_timeout*/(time_max: Duration) -> Self {
         Self {
             started: Instant::now(),
             time_max,
@@ -34,55 +40,62 @@ impl Wait {
         }
     }
 
-    pub(crate) fn for_brokers() -> Self {
+    /// Creates a poller that waits for a committed metadata change to reach the brokers.
+    pub(crate) fn for_brokers/*>for_propagation*/() -> Self {
         Self::lasting(SPREAD_MAX)
     }
 
-    /// Looks once, and pauses if there is an obstacle. `look` is cancelled when the time is up, so it must change neither
-    /// a role nor a fence.
-    pub(crate) async fn goes_on(
+    /// Runs `check` once. Returns `false` if the condition holds. After an obstacle or a retriable
+    /// error, it pauses and returns `true`.
+    ///
+    /// `check` is cancelled at the timeout, so it must change neither a role nor a fence.
+    ///
+    /// # Errors
+    /// `TimedOut` at the timeout, or an error of `check` that is not retriable.
+    pub(crate) async fn goes_on/*>is_blocked*/(
         &mut self,
-        look: impl Future<Output = Result<Obstacle, Error>>,
+        check: impl Future<Output = Result<Obstacle, Error>>,
     ) -> Result<bool, Error> {
-        let left = self.time_max.saturating_sub(self.started.elapsed());
-        let look_started = Instant::now();
-        self.last = match timeout(left, look).await {
+        let remaining = self.time_max.saturating_sub(self.started.elapsed());
+        let check_started = Instant::now();
+        self.last = match timeout(remaining, check).await {
             Ok(Ok(obstacle)) => obstacle,
             Ok(Err(error)) if error.is_retriable() => Some(error.to_string()),
             Ok(Err(error)) => return Err(error),
-            Err(_) if look_started.elapsed() > SLOW_LOOK => {
-                let why = format!(
+            Err(_) if check_started.elapsed() > SLOW_LOOK => {
+                let message = format!(
                     "timed out: the clusters have not answered all requests within {:.0?}. Check \
                      their brokers, or raise --timeout",
-                    look_started.elapsed()
+                    check_started.elapsed()
                 );
-                return Err(Error::new(Kind::TimedOut, why));
+                return Err(Error::new(Kind::TimedOut, message));
             }
             Err(_) => return Err(self.timed_out()),
         };
         if self.last.is_none() {
             return Ok(false);
         }
-        if left.is_zero() {
+        if remaining.is_zero() {
             return Err(self.timed_out());
         }
         sleep(LOOK_EVERY).await;
         Ok(true)
     }
 
-    fn timed_out(&self) -> Error {
-        let why = self.last.as_deref().unwrap_or("a broker has not answered");
-        Error::new(Kind::TimedOut, format!("timed out: {why}"))
+    fn timed_out/*>timeout_error*/(&self) -> Error {
+        let reason = self.last.as_deref().unwrap_or("a broker has not answered");
+        Error::new(Kind::TimedOut, format!("timed out: {reason}"))
     }
 }
 
-/// Runs calls side by side, each to its end even if another fails. The results come in any order.
-pub(crate) async fn all<T, F: Future<Output = Result<T, Error>>>(
+/// Runs the futures with bounded concurrency, each to completion even if another fails. Returns the
+/// results in any order, or the first error.
+pub(crate) async fn all/*>join_bounded*/<T, F: Future<Output = Result<T, Error>>>(
     calls: impl Iterator<Item = F>,
 ) -> Result<Vec<T>, Error> {
     let mut calls = calls.map(Box::pin).fuse();
     let mut running: Vec<Pin<Box<F>>> = Vec::new();
-    let mut done = Vec::new();
+    let mut results = Vec::new();
     poll_fn(|context| {
         loop {
             let free = CALLS_MAX - running.len();
@@ -91,16 +104,17 @@ pub(crate) async fn all<T, F: Future<Output = Result<T, Error>>>(
             running.retain_mut(|call| {
                 call.as_mut()
                     .poll(context)
-                    .map(|result| done.push(result))
+                    .map(|result| results.push(result))
                     .is_pending()
             });
             match count {
                 0 => return Poll::Ready(()),
                 _ if count == running.len() => return Poll::Pending,
+                // Some futures have finished, so more can start.
                 _ => {}
             }
         }
     })
     .await;
-    done.into_iter().collect()
+    results.into_iter().collect()
 }

@@ -1,4 +1,4 @@
-//! Runs all parts of the comparison, and joins their results.
+//! Runs all parts of the comparison, and merges their results.
 
 use std::time::Duration;
 
@@ -12,22 +12,24 @@ use crate::difference::Scope;
 use crate::groups::{GroupComparison, GroupFindings};
 use crate::{Difference, DifferenceKind, Error, Kind, Note, Severity, pair, permissions};
 
-/// In `mirror run`, a part that gets no answer must not hold up the offsets of groups for long.
-const PART_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The timeout for one part of the comparison in `mirror run`. An unresponsive broker must not
+/// delay the mirroring of group offsets for long.
+const PART_WAIT_MAX/*>PART_TIMEOUT*/: Duration = Duration::from_secs(15);
 
-/// The occasion of a comparison.
+/// The situation in which the clusters are compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stage {
-    /// In `mirror run`. The offsets of groups are carried over first.
+pub(crate) enum Stage/*>ComparisonStage*/ {
+    /// A periodic round of `mirror run`, which first mirrors the group offsets.
     Following,
-    /// For a plan. Nothing is changed.
+    /// The planning of a switch, which changes nothing.
     BeforeFence,
-    /// In a switch. The offsets of groups are carried over first.
-    BehindFence,
+    /// A switch that has fenced the old primary. It first mirrors the group offsets.
+    BehindFence/*>AfterFence*/,
 }
 
-/// A series of comparisons in one direction. It remembers enough to notice what stands still.
-pub(crate) struct Comparison {
+/// Compares the two clusters repeatedly in one direction. It keeps state between rounds to detect
+/// what makes no progress.
+pub(crate) struct Comparison/*>ClusterComparison*/ {
     stage: Stage,
     skips_permissions: bool,
     groups: GroupComparison,
@@ -36,9 +38,10 @@ pub(crate) struct Comparison {
 
 /// The result of one comparison.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct Findings/*>ComparisonResult*/ {
     pub(super) differences: Vec<Difference>,
-    /// None if the groups could not be compared. Their differences are in the list above.
+    /// The compared groups, or `None` if that part failed. Their differences were moved to
+    /// `differences`.
     pub(super) groups: Option<GroupFindings>,
     /// The parts that could not be compared.
     pub(super) failures: Vec<(DifferenceKind, Error)>,
@@ -54,30 +57,33 @@ impl Comparison {
         }
     }
 
-    /// Saves time behind the fence of a switch whose plan has compared the permissions.
+    /// Omits the permissions from later comparisons. This shortens the fenced period of a switch
+    /// whose plan has compared them.
     pub(crate) fn skip_permissions(&mut self) {
         self.skips_permissions = true;
     }
 
-    /// Finds all that a client would see differently after a switch of the scope's topics.
+    /// Finds everything that a client would see differently after a switch of the scope's topics.
+    /// Depending on the stage, it first mirrors the group offsets.
     pub(crate) async fn compare(&mut self, scope: &Scope<'_>) -> Findings {
         let stage = self.stage;
         let mut findings = Findings::default();
-        // Groups come first. If one has no members, all its output is within the ends read later.
+        // Groups come first. If a group has no members, all its output lies below the log ends that
+        // are read later.
         let mut groups = if stage == Stage::BeforeFence || scope.has_new_offsets() {
             Box::pin(self.groups.compare(scope)).await
         } else {
             Box::pin(self.groups.carry_over(scope)).await
         };
-        let compared = groups.iter().flat_map(|found| &found.groups);
-        let ids: Vec<&str> = compared.map(|group| group.id.as_str()).collect();
+        let compared = groups.iter().flat_map(|result| &result.groups);
+        let group_ids: Vec<&str> = compared.map(|group| group.id.as_str()).collect();
         let topics = async {
-            let mut found = pair::topics::differences(scope).await?;
-            found.extend(pair::topics::of_groups(scope, &ids).await?);
-            Ok(found)
+            let mut differences = pair::topics::differences(scope).await?;
+            differences.extend(pair::topics::of_groups(scope, &group_ids).await?);
+            Ok(differences)
         };
         let partitions = async {
-            let topics = &with_topics_of_groups(scope, &ids).await?;
+            let topics = &with_topics_of_groups(scope, &group_ids).await?;
             let scope = Scope { topics, ..*scope };
             self.partitions.differences(&scope, stage).await
         };
@@ -85,7 +91,7 @@ impl Comparison {
             if self.skips_permissions {
                 return Ok(Vec::new());
             }
-            permissions::differences(scope, &ids).await
+            permissions::differences(scope, &group_ids).await
         };
         let (topics, partitions, settings, permissions) = tokio::join!(
             stage.bounded(Box::pin(topics)),
@@ -98,7 +104,7 @@ impl Comparison {
         findings.add(DifferenceKind::Settings, settings);
         findings.add(DifferenceKind::Permissions, permissions);
         match &mut groups {
-            Ok(found) => findings.differences.append(&mut found.differences),
+            Ok(result) => findings.differences.append(&mut result.differences),
             Err(error) => findings.add(DifferenceKind::Groups, Err(error.clone())),
         }
         findings.groups = groups.ok();
@@ -112,7 +118,8 @@ impl Comparison {
 }
 
 impl Stage {
-    async fn bounded(
+    /// Runs one part of the comparison, with a timeout only in `mirror run`.
+    async fn bounded/*>run_part*/(
         self,
         part: impl Future<Output = Result<Vec<Difference>, Error>>,
     ) -> Result<Vec<Difference>, Error> {
@@ -120,26 +127,26 @@ impl Stage {
             return part.await;
         }
         timeout(PART_WAIT_MAX, part).await.unwrap_or_else(|_| {
-            let why = format!("a broker has not answered for {PART_WAIT_MAX:?}");
-            Err(Error::new(Kind::TimedOut, why))
+            let message = format!("a broker has not answered for {PART_WAIT_MAX:?}");
+            Err(Error::new(Kind::TimedOut, message))
         })
     }
 }
 
 impl Findings {
-    /// Whether a group reads one of the topics.
+    /// Returns whether any group reads one of the compared topics.
     pub(crate) fn has_groups(&self) -> bool {
         self.groups
             .as_ref()
-            .is_some_and(|found| !found.groups.is_empty())
+            .is_some_and(|result| !result.groups.is_empty())
     }
 
-    /// All differences, for a caller that must not act on a part of them.
+    /// Returns all differences, sorted, for a caller that must not act on a partial result.
     ///
     /// # Errors
     /// The first part that failed, unless a fatal difference already ends the switch. Such a
     /// difference, like a deleted topic, is often the cause of the failure.
-    pub(crate) fn complete(mut self) -> Result<Vec<Difference>, Error> {
+    pub(crate) fn complete/*>into_differences*/(mut self) -> Result<Vec<Difference>, Error> {
         if !self.failures.is_empty() && !self.differences.iter().any(Difference::is_final) {
             return Err(self.failures.swap_remove(0).1);
         }
@@ -148,8 +155,8 @@ impl Findings {
         Ok(self.differences)
     }
 
-    /// A difference for each part that failed.
-    pub(super) fn unknown(&self) -> impl Iterator<Item = Difference> {
+    /// Returns a fatal difference for each part that could not be compared.
+    pub(super) fn unknown/*>failure_differences*/(&self) -> impl Iterator<Item = Difference> {
         self.failures.iter().map(|(kind, error)| {
             let message = format!("the {} could not be compared: {error}", kind.name());
             Difference::new(*kind, Severity::Fatal, message)
@@ -157,7 +164,8 @@ impl Findings {
         })
     }
 
-    fn add(&mut self, kind: DifferenceKind, part: Result<Vec<Difference>, Error>) {
+    /// Records the differences or the failure of one part of the comparison.
+    fn add/*>add_part*/(&mut self, kind: DifferenceKind, part: Result<Vec<Difference>, Error>) {
         match part {
             Ok(differences) => self.differences.extend(differences),
             Err(error) => self.failures.push((kind, error)),
@@ -165,7 +173,8 @@ impl Findings {
     }
 }
 
-/// The scope's topics. In `mirror run`, also the groups' own topics that another process mirrors.
+/// Returns the scope's topics. In `mirror run`, it adds the groups' internal Kafka Streams topics
+/// that another process mirrors.
 async fn with_topics_of_groups(
     scope: &Scope<'_>,
     groups: &[&str],
@@ -174,10 +183,10 @@ async fn with_topics_of_groups(
     if scope.switch.is_some() || groups.is_empty() {
         return Ok(topics);
     }
-    let all = Cluster::destination(&scope.sides.destination)
+    let mirrored = Cluster::destination(&scope.sides.destination)
         .mirrored()
         .await?;
-    topics.extend(all.into_values().filter(|topic| {
+    topics.extend(mirrored.into_values().filter(|topic| {
         !scope.selection.matches(&topic.name)
             && scope.direction.carries(&topic.target)
             && groups

@@ -1,4 +1,5 @@
-//! What the process leaves for `status` with the leader of a topic's partition 0. It is JSON, so keys may be added.
+//! The comparison report that `mirror run` sends to the leader of each topic's partition 0, where
+//! `status` reads it.
 
 use std::cmp::Reverse;
 
@@ -8,21 +9,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::Difference;
 
+/// One topic's share of the latest comparison, which its leader keeps for `mirror status`. It is
+/// JSON, so keys may be added.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Detail {
-    /// Of the topic's role. Verdicts hold for one direction only.
+pub(crate) struct Detail/*>ComparisonReport*/ {
+    /// The generation of the topic's role. Verdicts are valid for one direction only.
     pub generation: u32,
     /// The age of the verdicts when they were sent.
     pub age_ms: u64,
+    /// The verdicts for the groups that read the topic.
     pub groups: Vec<Verdict>,
-    /// Groups may be missing.
+    /// Whether `groups` may be incomplete.
     pub is_partial: bool,
+    /// The SCRAM users that only the source has.
     pub missing_users: Vec<String>,
+    /// The source's ACLs that were not mirrored.
     pub missing_acls: Vec<String>,
+    /// The ACLs that only the destination has.
     pub extra_acls: Vec<String>,
     pub warnings: Vec<String>,
-    /// False from a process of 0.3.0, which compares only the offsets of groups.
+    /// Whether the process ran the full comparison. Version 0.3.0 compares only group offsets.
     pub is_compared: bool,
     pub differences: Vec<AgedDifference>,
 }
@@ -34,28 +41,31 @@ pub(crate) struct AgedDifference {
     pub age_ms: u64,
 }
 
-/// It holds for all topics that one process mirrors in one direction.
+/// The result of checking whether a group is safe to move. It covers all topics that one process
+/// mirrors in one direction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Verdict {
+pub(crate) struct Verdict/*>GroupVerdict*/ {
     pub group: String,
-    /// None if the group is safe to move.
+    /// The reason why the group is not safe to move, or `None` if it is.
     pub obstacle: Option<String>,
     /// The number of topics that the group has offsets for, mirrored or not.
     pub topics: usize,
 }
 
 impl Detail {
-    /// Shortens the lists until a leader takes them, the groups last.
+    /// Encodes the report as JSON. Truncates its lists, the groups last, until it fits the leader's
+    /// size limit.
     pub(crate) fn encode(mut self) -> Bytes {
-        const CUT: &str = "some lists are too long to be shown in full";
+        const TRUNCATED: &str = "some lists are too long to be shown in full";
+        // Truncation then drops the least severe differences first.
         self.differences
             .sort_by_key(|aged| Reverse(aged.difference.severity));
         loop {
-            let text = serde_json::to_vec(&self).expect("a detail has only strings as keys");
-            if text.len() <= MirrorStanding::DETAIL_BYTES_MAX {
-                return text.into();
+            let json = serde_json::to_vec(&self).expect("a report has only strings as keys");
+            if json.len() <= MirrorStanding::DETAIL_BYTES_MAX {
+                return json.into();
             }
-            self.warnings.retain(|warning| warning != CUT);
+            self.warnings.retain(|warning| warning != TRUNCATED);
             let lists = [
                 &mut self.extra_acls,
                 &mut self.missing_users,
@@ -71,7 +81,7 @@ impl Detail {
                 self.groups.truncate(self.groups.len() * 9 / 10);
                 self.is_partial = true;
             }
-            self.warnings.push(CUT.to_owned());
+            self.warnings.push(TRUNCATED.to_owned());
         }
     }
 }
@@ -81,20 +91,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_detail_is_cut_and_says_so() {
+    fn a_long_detail_is_cut_and_says_so/*>a_long_report_is_truncated_with_a_warning*/() {
         let verdict = Verdict {
             group: "g".repeat(1000),
             obstacle: None,
             topics: 1,
         };
-        let detail = Detail {
+        let report = Detail {
             groups: vec![verdict; 100],
             ..Default::default()
         };
-        let bytes = detail.encode();
+        let bytes = report.encode();
         assert!(bytes.len() <= MirrorStanding::DETAIL_BYTES_MAX);
-        let read: Detail = serde_json::from_slice(&bytes).unwrap();
-        assert!(read.is_partial && read.groups.len() > 50);
-        assert_eq!(read.warnings.len(), 1);
+        let decoded: Detail = serde_json::from_slice(&bytes).unwrap();
+        assert!(decoded.is_partial && decoded.groups.len() > 50);
+        assert_eq!(decoded.warnings.len(), 1);
     }
 }

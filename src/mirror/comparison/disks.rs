@@ -1,21 +1,23 @@
-//! Full disks, which would stop a switch behind its fence.
+//! Detects full disks, which would stall a switch after it has fenced the producers.
 
 use crate::cluster::Cluster;
 use crate::{Difference, DifferenceKind, Severity, Sides};
 
-/// The kind of a finding of `cluster health`.
+/// The kind under which `cluster health` reports a full disk.
 const DISK_FULL: &str = "disk_full";
 
-/// A difference for each full node. Kafka reports none: a full broker's partitions go offline.
+/// Returns a difference for each node with a full disk. Kafka reports none: the partitions of a
+/// full broker go offline.
 pub(super) async fn differences(sides: &Sides) -> Vec<Difference> {
-    let mut found = full_nodes(Cluster::destination(&sides.destination)).await;
+    let mut differences = full_nodes(Cluster::destination(&sides.destination)).await;
     if sides.source_has_roles {
-        found.extend(full_nodes(Cluster::source(&sides.source)).await);
+        differences.extend(full_nodes(Cluster::source(&sides.source)).await);
     }
-    found
+    differences
 }
 
-async fn full_nodes(cluster: Cluster<'_>) -> Vec<Difference> {
+/// Returns a difference for each full disk of one cluster, or a warning if its health is unknown.
+async fn full_nodes/*>full_disk_differences*/(cluster: Cluster<'_>) -> Vec<Difference> {
     let side = cluster.side;
     let problems = match cluster.client.health().await {
         Ok(health) => health.problems,

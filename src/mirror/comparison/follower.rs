@@ -1,4 +1,4 @@
-//! Repeats the comparison and the round of ACLs, and publishes their results.
+//! Periodically compares the clusters and mirrors ACLs, and publishes the results.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,23 +18,27 @@ use crate::cluster::Cluster;
 use crate::difference::{Scope, SwitchDirection};
 use crate::{Error, Selection, Sides};
 
-const PERIOD: Duration = Duration::from_secs(5);
-/// Between two looks, while no topic goes in a direction.
-const IDLE: Duration = Duration::from_millis(500);
+/// The interval of comparisons, and of the rounds that mirror ACLs.
+const PERIOD/*>ROUND_INTERVAL*/: Duration = Duration::from_secs(5);
+/// The pause between checks for new topics, while a task has none.
+const IDLE/*>IDLE_POLL_INTERVAL*/: Duration = Duration::from_millis(500);
 
-type Topics = watch::Receiver<Arc<Vec<MirroredTopic>>>;
+/// A watch on the destination's topics that belong to this mirror process.
+type Topics/*>TopicsReceiver*/ = watch::Receiver<Arc<Vec<MirroredTopic>>>;
 
-/// Compares the clusters in both directions, and carries the offsets of groups over.
+/// Keeps comparing the clusters in both directions, and mirroring group offsets. With `acls`, it
+/// also mirrors ACLs.
 ///
 /// # Errors
-/// If `acls` is set, and a cluster refuses that at the start. Later trouble is logged, and shown by `status`.
-pub(crate) async fn follow(
+/// If `acls` is set, and a cluster refuses the first round. Later failures are logged, and shown by
+/// `status`.
+pub(crate) async fn follow/*>run_periodically*/(
     sides: Sides,
     topics: Topics,
     selection: Selection,
     acls: bool,
 ) -> Result<(), Error> {
-    let (tell, access) = watch::channel(Access::default());
+    let (access_sender, access) = watch::channel(Access::default());
     let follower = |direction| Follower {
         sides: &sides,
         selection: &selection,
@@ -45,12 +49,12 @@ pub(crate) async fn follow(
         logged: BTreeSet::new(),
     };
     let forward = follower(SwitchDirection::ToDestination);
-    let back = follower(SwitchDirection::ToSource);
+    let reverse = follower(SwitchDirection::ToSource);
     tokio::select! {
         biased;
-        ended = follow_access(&sides, &topics, acls.then(AclFollower::default), tell) => ended,
+        result = follow_access(&sides, &topics, acls.then(AclFollower::default), access_sender) => result,
         () = forward.run(&topics, has_come_here) => Ok(()),
-        () = back.run(&topics, goes_back) => Ok(()),
+        () = reverse.run(&topics, goes_back) => Ok(()),
     }
 }
 
@@ -58,35 +62,40 @@ fn is_mirror(target: &MirrorTarget) -> bool {
     target.role == Role::Mirror
 }
 
-/// Mirrors, and promoted topics without a way back, whose fence is still watched.
-fn has_come_here(target: &MirrorTarget) -> bool {
+/// Returns whether a topic is a mirror, or is promoted without reverse mirroring. The fence of such
+/// a promoted topic is still checked.
+fn has_come_here/*>is_compared_forward*/(target: &MirrorTarget) -> bool {
     is_mirror(target) || (target.role == Role::Writable && !target.reverse)
 }
 
-fn goes_back(target: &MirrorTarget) -> bool {
+/// Returns whether a topic's records are mirrored back to the source.
+fn goes_back/*>is_reversed*/(target: &MirrorTarget) -> bool {
     SwitchDirection::ToSource.carries(target)
 }
 
-fn chosen(topics: &Topics, is_chosen: fn(&MirrorTarget) -> bool) -> Vec<MirroredTopic> {
-    let all = topics.borrow();
-    all.iter()
-        .filter(|topic| is_chosen(&topic.target))
+/// Returns the current topics whose mirror target satisfies the predicate.
+fn chosen/*>filter_topics*/(topics: &Topics, predicate: fn(&MirrorTarget) -> bool) -> Vec<MirroredTopic> {
+    let current = topics.borrow();
+    current.iter()
+        .filter(|topic| predicate(&topic.target))
         .cloned()
         .collect()
 }
 
+/// Periodically compares the users, mirrors the ACLs if `acls` is set, and publishes the report.
 async fn follow_access(
     sides: &Sides,
     topics: &Topics,
     mut acls: Option<AclFollower>,
-    tell: watch::Sender<Access>,
+    access_sender: watch::Sender<Access>,
 ) -> Result<(), Error> {
     let mut is_first = true;
     loop {
-        // After the last promotion, taking the source apart must not lock anybody out of the destination.
+        // After the last promotion, decommissioning the source must not lock anybody out of the
+        // destination.
         if chosen(topics, is_mirror).is_empty() {
             acls = acls.map(|_| AclFollower::default());
-            tell.send_replace(Access::default());
+            access_sender.send_replace(Access::default());
             sleep(IDLE).await;
             continue;
         }
@@ -99,29 +108,32 @@ async fn follow_access(
             }
         }
         is_first = false;
-        tell.send_replace(access);
+        access_sender.send_replace(access);
         sleep(PERIOD).await;
     }
 }
 
-/// The task of one direction.
-struct Follower<'a> {
+/// The task that periodically compares the clusters in one direction.
+struct Follower/*>ComparisonTask*/<'a> {
     sides: &'a Sides,
     selection: &'a Selection,
     direction: SwitchDirection,
+    /// The latest differences in users and ACLs.
     access: watch::Receiver<Access>,
-    at_source: Publisher<'a>,
-    at_destination: Publisher<'a>,
-    /// The warnings of the last round. A lasting one is logged once.
-    logged: BTreeSet<String>,
+    at_source/*>source_publisher*/: Publisher<'a>,
+    at_destination/*>destination_publisher*/: Publisher<'a>,
+    /// The warnings of the last round. A warning that persists is logged only once.
+    logged/*>logged_warnings*/: BTreeSet<String>,
 }
 
 impl Follower<'_> {
-    async fn run(mut self, all: &Topics, is_chosen: fn(&MirrorTarget) -> bool) {
+    /// Compares the topics that satisfy the predicate and publishes the reports, in an endless
+    /// loop.
+    async fn run(mut self, all_topics: &Topics, predicate: fn(&MirrorTarget) -> bool) {
         let mut comparison = Comparison::new(Stage::Following);
         let mut latest = LatestFindings::new();
         loop {
-            let topics = chosen(all, is_chosen);
+            let topics = chosen(all_topics, predicate);
             if topics.is_empty() {
                 comparison = Comparison::new(Stage::Following);
                 latest = LatestFindings::new();
@@ -137,7 +149,7 @@ impl Follower<'_> {
             };
             let started = Instant::now();
             let findings = comparison.compare(&scope).await;
-            let mut warnings: BTreeSet<_> = findings.unknown().map(|one| one.message).collect();
+            let mut warnings: BTreeSet<_> = findings.unknown().map(|failure| failure.message).collect();
             latest.update(findings, started);
             let access = self.access.borrow().clone();
             let published = self
@@ -153,51 +165,54 @@ impl Follower<'_> {
         }
     }
 
+    /// Sends each topic's report to the destination. In the reverse direction, a corelog source
+    /// gets them too.
     async fn publish(
         &mut self,
         topics: &[MirroredTopic],
-        details: Vec<Detail>,
+        reports: Vec<Detail>,
     ) -> Result<(), Error> {
-        let details: Vec<_> = topics.iter().zip(details).collect();
+        let reports: Vec<_> = topics.iter().zip(reports).collect();
         if self.direction == SwitchDirection::ToDestination || !self.sides.source_has_roles {
-            return self.at_destination.publish(details).await;
+            return self.at_destination.publish(reports).await;
         }
-        let (here, there) = tokio::join!(
-            self.at_destination.publish(details.clone()),
-            publish_at_standby(self.sides, &mut self.at_source, details),
+        let (destination_result, source_result) = tokio::join!(
+            self.at_destination.publish(reports.clone()),
+            publish_at_standby(self.sides, &mut self.at_source, reports),
         );
-        here.and(there)
+        destination_result.and(source_result)
     }
 }
 
-/// A corelog source is the standby of its promoted topics, so a failover would run there.
+/// Sends the reports to the mirrors at a corelog source. That cluster is the standby of the
+/// promoted topics, so a failover would run there.
 async fn publish_at_standby(
     sides: &Sides,
     publisher: &mut Publisher<'_>,
-    details: Vec<(&MirroredTopic, Detail)>,
+    reports: Vec<(&MirroredTopic, Detail)>,
 ) -> Result<(), Error> {
-    let twins = Cluster::source(&sides.source).mirrored().await?;
-    let mut of_twins = Vec::new();
-    for (topic, detail) in details {
-        let twin = twins.get(&topic.name);
-        if let Some(twin) =
-            twin.filter(|twin| is_mirror(&twin.target) && twin.target.source == topic.id)
+    let source_topics = Cluster::source(&sides.source).mirrored().await?;
+    let mut source_reports = Vec::new();
+    for (topic, report) in reports {
+        let source_topic = source_topics.get(&topic.name);
+        if let Some(source_topic) =
+            source_topic.filter(|source_topic| is_mirror(&source_topic.target) && source_topic.target.source == topic.id)
         {
             let mut warnings = Vec::new();
-            if !detail.groups.is_empty() || !detail.differences.is_empty() {
+            if !report.groups.is_empty() || !report.differences.is_empty() {
                 warnings.push(
                     "the comparison of reversed topics calls this cluster the source".to_owned(),
                 );
             }
-            let detail = Detail {
+            let report = Detail {
                 missing_users: Vec::new(),
                 missing_acls: Vec::new(),
                 extra_acls: Vec::new(),
                 warnings,
-                ..detail
+                ..report
             };
-            of_twins.push((twin, detail));
+            source_reports.push((source_topic, report));
         }
     }
-    publisher.publish(of_twins).await
+    publisher.publish(source_reports).await
 }

@@ -1,5 +1,5 @@
-//! Whether the source's topics are still those that the destination's records name, and
-//! whether their roles allow the switch.
+//! Checks that the source's topics still have the ids that the destination has recorded, and that
+//! their roles allow the switch.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use crate::cluster::Cluster;
 use crate::difference::{Scope, SwitchDirection};
 use crate::{Difference, DifferenceKind, Error, Kind, Note, Severity, Sides};
 
-/// Repeats this part of the comparison, just before a step that cannot be undone.
+/// Fails with `Refused` if a source topic was replaced, or its role doesn't allow the switch.
+/// Commands call this just before a step that cannot be undone.
 pub(crate) async fn check_identity(scope: &Scope<'_>) -> Result<(), Error> {
     let source = Cluster::source(&scope.sides.source);
     let metadata = source.newest_metadata(scope.topics).await?;
@@ -21,45 +22,47 @@ pub(crate) async fn check_identity(scope: &Scope<'_>) -> Result<(), Error> {
     }
 }
 
-/// At most one difference per topic. The partitions of such a topic cannot be compared.
+/// Returns one fatal difference for each topic whose id or role at the source doesn't allow the
+/// switch. The partitions of such a topic cannot be compared.
 pub(super) async fn differences(
     scope: &Scope<'_>,
     source: &Metadata,
 ) -> Result<Vec<Difference>, Error> {
-    let is_back = scope.direction == SwitchDirection::ToSource;
+    let is_failback = scope.direction == SwitchDirection::ToSource;
     let reverses = scope.switch.is_some_and(|flags| flags.reverse);
-    let has_twins = scope.sides.source_has_roles && (is_back || reverses);
-    let twins = if has_twins {
+    let checks_roles = scope.sides.source_has_roles && (is_failback || reverses);
+    let source_topics = if checks_roles {
         Cluster::source(&scope.sides.source).mirrored().await?
     } else {
         BTreeMap::new()
     };
-    let mut found = Vec::new();
+    let mut differences = Vec::new();
     for topic in scope.topics {
         if let Some(difference) = replaced_topic(topic, source.topics.get(&topic.name)) {
-            found.push(difference);
+            differences.push(difference);
         } else if reverses {
-            found.extend(irreversible(scope.sides, topic, twins.get(&topic.name))?);
-        } else if has_twins {
-            found.extend(wrong_role(scope, topic, twins.get(&topic.name)));
+            differences.extend(irreversible(scope.sides, topic, source_topics.get(&topic.name))?);
+        } else if checks_roles {
+            differences.extend(wrong_role(scope, topic, source_topics.get(&topic.name)));
         }
     }
-    Ok(found)
+    Ok(differences)
 }
 
-/// A difference unless `found`, the source's topic of this name, has the id on record.
-pub(crate) fn replaced_topic(
+/// Returns a fatal difference unless `source_topic`, the source's topic of the same name, has the
+/// recorded id.
+pub(crate) fn replaced_topic/*>check_topic_id*/(
     topic: &MirroredTopic,
-    found: Option<&TopicMetadata>,
+    source_topic: Option<&TopicMetadata>,
 ) -> Option<Difference> {
     const REPLACED: &str = "the source's topic was deleted or created again";
     Some(
-        match found.filter(|found| found.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
-            Some(found) if !found.error.is_none() => {
-                let message = format!("the source doesn't describe it: {}", found.error);
+        match source_topic.filter(|source_topic| source_topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
+            Some(source_topic) if !source_topic.error.is_none() => {
+                let message = format!("the source doesn't describe it: {}", source_topic.error);
                 fatal(topic, &message).with_remedy("Check the topic and the mirror's ACLs there.")
             }
-            Some(found) if found.id == topic.target.source => return None,
+            Some(source_topic) if source_topic.id == topic.target.source => return None,
             _ if topic.target.role == Role::Mirror => fatal(topic, REPLACED).with_remedy(
                 "'corelog mirror failover' makes a mirror writable without its source.",
             ),
@@ -70,13 +73,14 @@ pub(crate) fn replaced_topic(
     )
 }
 
-/// Why the topic of a corelog source cannot take the records back.
-fn wrong_role(
+/// Returns a fatal difference if the role of a corelog source's topic keeps it from receiving the
+/// destination's records.
+fn wrong_role/*>check_failback_role*/(
     scope: &Scope<'_>,
     topic: &MirroredTopic,
-    twin: Option<&MirroredTopic>,
+    source_topic: Option<&MirroredTopic>,
 ) -> Option<Difference> {
-    let target = twin.map(|twin| &twin.target);
+    let target = source_topic.map(|source_topic| &source_topic.target);
     if scope.has_new_offsets() {
         target.filter(|target| target.role != Role::Writable)?;
         return Some(fatal(topic, "the source takes no writes").with_remedy(
@@ -91,11 +95,11 @@ fn wrong_role(
     Some(fatal(topic, message).with_remedy("Add --new-offsets to 'corelog mirror failback'."))
 }
 
-/// Why `promote --reverse` cannot open a way back to the source's topic.
-fn irreversible(
+/// Returns a fatal difference if `promote --reverse` cannot start reverse mirroring for the topic.
+fn irreversible/*>check_reversible*/(
     sides: &Sides,
     topic: &MirroredTopic,
-    twin: Option<&MirroredTopic>,
+    source_topic: Option<&MirroredTopic>,
 ) -> Result<Option<Difference>, Error> {
     if Note::of(&topic.target)?.has_ended_reverse {
         let message = "its way back was ended, so the records can't go back at the same offsets";
@@ -103,21 +107,22 @@ fn irreversible(
             fatal(topic, message).with_remedy(other_way_back(sides)),
         ));
     }
-    let Some(twin) = twin.filter(|twin| twin.target.reverse) else {
+    let Some(source_topic) = source_topic.filter(|source_topic| source_topic.target.reverse) else {
         return Ok(None);
     };
-    // As our mirror, the source's topic would forget the way back to its own source.
-    let third = Note::of(&twin.target)?.source_cluster;
-    Ok((third != sides.destination_cluster).then(|| {
-        let message = format!("the source sends its records back to the cluster {third}");
+    // As a mirror of the destination, the source's topic would stop mirroring back to its own
+    // source.
+    let peer_cluster = Note::of(&source_topic.target)?.source_cluster;
+    Ok((peer_cluster != sides.destination_cluster).then(|| {
+        let message = format!("the source sends its records back to the cluster {peer_cluster}");
         fatal(topic, &message).with_remedy(
             "Leave out --reverse, or run 'corelog mirror end-reverse' against the source first.",
         )
     }))
 }
 
-/// The remedy for a promoted topic whose records can't go back at the same offsets.
-pub(super) fn other_way_back(sides: &Sides) -> String {
+/// Returns the remedy for a promoted topic that can't be mirrored back at the same offsets.
+pub(super) fn other_way_back/*>irreversible_remedy*/(sides: &Sides) -> String {
     if sides.source_has_roles {
         format!(
             "Save what you need with 'corelog consume', delete the topic at the source, which is \
@@ -130,7 +135,7 @@ pub(super) fn other_way_back(sides: &Sides) -> String {
     }
 }
 
-fn fatal(topic: &MirroredTopic, message: &str) -> Difference {
+fn fatal/*>fatal_difference*/(topic: &MirroredTopic, message: &str) -> Difference {
     let message = format!("topic '{}': {message}", topic.name);
     Difference::new(DifferenceKind::Topics, Severity::Fatal, message).with_topic(&topic.name)
 }

@@ -1,5 +1,5 @@
-//! Compares the last mirrored batches. Equal ends don't prove equal records: the source may have
-//! truncated its log, and written as many again.
+//! Compares the last mirrored batches. Equal log end offsets don't prove equal records: the source
+//! may have truncated its log, and then appended the same number of other records.
 
 use std::ops::RangeInclusive;
 
@@ -13,32 +13,34 @@ use crate::difference::SwitchDirection;
 use crate::rules::{compare, compared_offset};
 use crate::{Difference, Error, Kind, Severity, Sides};
 
-/// Refuses if the last mirrored batch of one of the destination's partitions is not the source's.
-pub(crate) async fn check_history(
+/// Fails with `Refused` if the last mirrored batch of one of these partitions differs between the
+/// clusters.
+pub(crate) async fn check_history/*>check_last_batches*/(
     sides: &Sides,
-    standings: &Each<MirrorStanding>,
+    statuses: &Each<MirrorStanding>,
 ) -> Result<(), Error> {
-    let wanted = standings.iter().filter_map(|(at, standing)| {
-        let last = offset(sides, standing)?;
-        Some((at.clone(), last..=last))
+    let ranges = statuses.iter().filter_map(|(partition, status)| {
+        let last = offset(sides, status)?;
+        Some((partition.clone(), last..=last))
     });
-    let wanted = wanted.collect();
-    let clusters = SwitchDirection::ToDestination.clusters(sides);
-    match differences(clusters, wanted).await?.first() {
+    let ranges = ranges.collect();
+    let (source, destination) = SwitchDirection::ToDestination.clusters(sides);
+    match differences(source, destination, ranges).await?.first() {
         Some(difference) => Err(Error::new(Kind::Refused, difference.to_string())),
         None => Ok(()),
     }
 }
 
-/// The last offset whose batch has the same bytes in both clusters.
-pub(super) fn offset(sides: &Sides, standing: &MirrorStanding) -> Option<Offset> {
-    match standing.role {
-        Role::Mirror => compared_offset(standing),
-        // After a failback, Kafka has the same records in other bytes. The way back compares those.
+/// Returns the last offset whose batch should have the same bytes in both clusters, if any.
+pub(super) fn offset/*>last_shared_offset*/(sides: &Sides, status: &MirrorStanding) -> Option<Offset> {
+    match status.role {
+        Role::Mirror => compared_offset(status),
+        // After a failback, Kafka has the same records in different batches. Reverse mirroring
+        // compares those records.
         _ if !sides.source_has_roles => None,
-        _ => standing
+        _ => status
             .promotion_offset
-            .filter(|end| *end > standing.log_start)
+            .filter(|end| *end > status.log_start)
             .map(|end| end.plus(-1)),
     }
 }
@@ -46,37 +48,40 @@ pub(super) fn offset(sides: &Sides, standing: &MirrorStanding) -> Option<Offset>
 /// Compares the batches at the end of each range, where both clusters still have one. No offset
 /// before the range is requested from the old primary.
 pub(super) async fn differences(
-    (old, new): (Cluster<'_>, Cluster<'_>),
+    old_primary: Cluster<'_>,
+    new_primary: Cluster<'_>,
     ranges: Each<RangeInclusive<Offset>>,
 ) -> Result<Vec<Difference>, Error> {
-    let wanted: Vec<_> = ranges
+    let fetches: Vec<_> = ranges
         .iter()
-        .map(|(at, range)| (at.clone(), *range.end()))
+        .map(|(partition, range)| (partition.clone(), *range.end()))
         .collect();
-    let mut mirrored = headers(new, wanted).await?;
-    mirrored.retain(|at, header| header.is_some_and(|one| one.base_offset <= *ranges[at].end()));
-    let mut wanted = Vec::new();
-    for (at, header) in &mirrored {
+    let mut mirrored = headers(new_primary, fetches).await?;
+    mirrored.retain(|partition, header| header.is_some_and(|batch| batch.base_offset <= *ranges[partition].end()));
+    let mut fetches = Vec::new();
+    for (partition, header) in &mirrored {
+        // Read the old primary from the start of a filler, to find any record that it hides.
         let from = match header {
-            Some(gap) if gap.is_filler() => gap.base_offset.max(*ranges[at].start()),
-            _ => *ranges[at].end(),
+            Some(gap) if gap.is_filler() => gap.base_offset.max(*ranges[partition].start()),
+            _ => *ranges[partition].end(),
         };
-        wanted.push((at.clone(), from));
+        fetches.push((partition.clone(), from));
     }
-    let originals = headers(old, wanted).await?;
-    let found = originals.iter().filter_map(|(at, original)| {
-        let why = mismatch(&mirrored[at]?, original.as_ref()?)?;
-        Some(Difference::of_partition(at, Severity::Fatal, &why).with_remedy(format!(
+    let originals = headers(old_primary, fetches).await?;
+    let differences = originals.iter().filter_map(|(partition, original)| {
+        let reason = mismatch(&mirrored[partition]?, original.as_ref()?)?;
+        Some(Difference::of_partition(partition, Severity::Fatal, &reason).with_remedy(format!(
             "Mirror the topic again from its start. 'corelog mirror failover' at the {} would keep \
              the mirror's records instead.",
-            new.side
+            new_primary.side
         )))
     });
-    Ok(found.collect())
+    Ok(differences.collect())
 }
 
-/// Why the mirror's last batch contradicts the first original batch at or after its offsets.
-pub(super) fn mismatch(mirrored: &BatchHeader, original: &BatchHeader) -> Option<String> {
+/// Describes how the mirror's last batch contradicts the first original batch at or after its
+/// offsets. Returns `None` if they agree.
+pub(super) fn mismatch/*>describe_mismatch*/(mirrored: &BatchHeader, original: &BatchHeader) -> Option<String> {
     if !mirrored.is_filler() {
         return compare(mirrored, original)
             .err()
@@ -94,18 +99,19 @@ pub(super) fn mismatch(mirrored: &BatchHeader, original: &BatchHeader) -> Option
     })
 }
 
-/// The first batch at or after each offset, if there is one. Offsets out of range are left out.
-pub(super) async fn headers(
+/// Fetches the header of the first batch at or after each offset, or `None` if there is no batch.
+/// Partitions whose offset is out of range are omitted.
+pub(super) async fn headers/*>fetch_headers*/(
     cluster: Cluster<'_>,
-    wanted: Vec<(TopicPartition, Offset)>,
+    offsets: Vec<(TopicPartition, Offset)>,
 ) -> Result<Each<Option<BatchHeader>>, Error> {
-    let mut found = Each::new();
-    for (at, header) in cluster.client.fetch_first_headers(wanted).await {
+    let mut headers = Each::new();
+    for (partition, header) in cluster.client.fetch_first_headers(offsets).await {
         match header {
-            Ok(header) => found.insert(at, header),
+            Ok(header) => headers.insert(partition, header),
             Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => continue,
             Err(error) => return Err(cluster.failed("read the last batch", error)),
         };
     }
-    Ok(found)
+    Ok(headers)
 }

@@ -1,4 +1,5 @@
-//! What `mirror run` last found in one direction, divided among the topics that carry it.
+//! Keeps the latest findings of `mirror run` in one direction, and splits them into a report per
+//! topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,19 +12,22 @@ use super::verdicts;
 use crate::acls::Access;
 use crate::{Difference, DifferenceKind};
 
-/// Only so many topics carry what is the same for all, such as users and ACLs.
-const CARRIERS: usize = 3;
+/// The number of topics whose reports carry the findings that concern no single topic, such as
+/// users and ACLs.
+const CARRIERS/*>CARRIER_TOPICS_MAX*/: usize = 3;
 
-/// The latest result of each part of the comparison. It outlasts the other cluster, because a
-/// failover needs it just then.
+/// The latest successful result of each part of the comparison. It is kept while the other cluster
+/// is down, because that is when a failover needs it.
 pub(super) struct LatestFindings {
-    /// Each with the start of the comparison that found it.
+    /// The differences, each with the start time of the comparison that found it.
     differences: BTreeMap<Difference, Instant>,
-    /// For the parts that have failed in the latest comparison.
-    unknown: Vec<Difference>,
-    /// Each with the topics that its group reads.
+    /// A difference for each part that failed in the latest comparison.
+    unknown/*>failed_parts*/: Vec<Difference>,
+    /// The verdict for each group, with the topics that the group reads.
     verdicts: Vec<(Verdict, BTreeSet<String>)>,
+    /// Whether `verdicts` may lack groups.
     is_partial: bool,
+    /// The start time of the latest comparison.
     compared_at: Instant,
     groups_read_at: Instant,
 }
@@ -40,69 +44,71 @@ impl LatestFindings {
         }
     }
 
+    /// Replaces the results of the parts that succeeded in the comparison that began at `started`.
+    /// If the groups could not be compared, none is safe to move.
     pub(super) fn update(&mut self, findings: Findings, started: Instant) {
         self.unknown = findings.unknown().collect();
         self.compared_at = started;
-        let failed = |kind| self.unknown.iter().find(|one| one.kind == kind);
+        let failed = |kind| self.unknown.iter().find(|failure| failure.kind == kind);
         self.differences.retain(|old, _| failed(old.kind).is_some());
-        if let Some(found) = findings.groups {
-            let all = [&findings.differences[..], &self.unknown[..]].concat();
-            let verdicts = found.groups.into_iter().map(|group| {
-                let other = || verdicts::obstacle(&group.id, &group.topics, &all);
+        if let Some(compared) = findings.groups {
+            let differences = [&findings.differences[..], &self.unknown[..]].concat();
+            let verdicts = compared.groups.into_iter().map(|group| {
+                let other_obstacle = || verdicts::obstacle(&group.id, &group.topics, &differences);
                 let verdict = Verdict {
-                    obstacle: group.obstacle.or_else(other),
+                    obstacle: group.obstacle.or_else(other_obstacle),
                     topics: group.topics.len(),
                     group: group.id,
                 };
                 (verdict, group.topics)
             });
             self.verdicts = verdicts.collect();
-            self.is_partial = found.is_partial;
-            self.groups_read_at = found.read_at;
+            self.is_partial = compared.is_partial;
+            self.groups_read_at = compared.read_at;
         } else if let Some(failure) = failed(DifferenceKind::Groups) {
             self.is_partial = true;
             for (verdict, _) in &mut self.verdicts {
                 verdict.obstacle = Some(failure.message.clone());
             }
         }
-        let found = findings.differences.into_iter();
+        let current = findings.differences.into_iter();
         self.differences
-            .extend(found.map(|difference| (difference, started)));
+            .extend(current.map(|difference| (difference, started)));
     }
 
-    /// A detail for each of the topics, which are sorted by name.
-    pub(super) fn details(&self, topics: &[MirroredTopic], access: &Access) -> Vec<Detail> {
+    /// Builds a report for each of the topics, which must be sorted by name.
+    pub(super) fn details/*>reports*/(&self, topics: &[MirroredTopic], access: &Access) -> Vec<Detail> {
         let empty = Detail {
             age_ms: age_ms(self.groups_read_at),
             is_partial: self.is_partial,
             is_compared: true,
             ..Detail::default()
         };
-        let mut details = vec![empty; topics.len()];
+        let mut reports = vec![empty; topics.len()];
         let index_of = |name: &String| topics.binary_search_by(|topic| topic.name.cmp(name)).ok();
         for (verdict, read_topics) in &self.verdicts {
             for index in read_topics.iter().filter_map(index_of) {
-                details[index].groups.push(verdict.clone());
+                reports[index].groups.push(verdict.clone());
             }
         }
         let carriers = 0..topics.len().min(CARRIERS);
-        let unknown = self.unknown.iter().map(|one| (one, &self.compared_at));
+        let unknown = self.unknown.iter().map(|failure| (failure, &self.compared_at));
         for (difference, found_at) in unknown.chain(&self.differences) {
-            let own = difference.topic.as_ref().and_then(index_of);
-            for index in own.map_or(carriers.clone(), |index| index..index + 1) {
-                details[index].differences.push(AgedDifference {
+            let topic_index = difference.topic.as_ref().and_then(index_of);
+            for index in topic_index.map_or(carriers.clone(), |index| index..index + 1) {
+                reports[index].differences.push(AgedDifference {
                     difference: difference.clone(),
                     age_ms: age_ms(*found_at),
                 });
             }
         }
-        for detail in &mut details[carriers] {
-            detail.missing_users.clone_from(&access.missing_users);
-            detail.missing_acls.clone_from(&access.missing_acls);
-            detail.extra_acls.clone_from(&access.extra_acls);
-            detail.warnings.clone_from(&access.warnings);
+        for report in &mut reports[carriers] {
+            report.missing_users.clone_from(&access.missing_users);
+            report.missing_acls.clone_from(&access.missing_acls);
+            report.extra_acls.clone_from(&access.extra_acls);
+            report.warnings.clone_from(&access.warnings);
         }
-        details
+        reports
     }
 }
 
@@ -123,11 +129,11 @@ mod tests {
         let first = Instant::now();
         let later = first + Duration::from_secs(5);
         let mut latest = LatestFindings::new();
-        let found = Findings {
+        let findings = Findings {
             differences: vec![difference.clone()],
             ..Findings::default()
         };
-        latest.update(found, first);
+        latest.update(findings, first);
         let failures = vec![(DifferenceKind::Settings, Error::new(Kind::TimedOut, "down"))];
         latest.update(
             Findings {

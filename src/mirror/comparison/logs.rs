@@ -9,108 +9,114 @@ use corelog_client::{
 
 use crate::cluster::{Cluster, Each};
 
-const NO_ANSWER: &str = "its leader's answer leaves it out";
+/// The reason that is shown for a partition that is missing from its leader's response.
+const NO_ANSWER/*>OMITTED_BY_LEADER*/: &str = "its leader's response omits it";
 
-/// One partition in one cluster.
+/// The offsets and the leader epoch of one partition in one cluster.
 #[derive(Clone, Debug)]
-pub(super) struct Log {
+pub(super) struct Log/*>LogState*/ {
     pub start: Offset,
     pub last_stable: Offset,
-    /// Exclusive. In Kafka, it includes the records above the high watermark.
+    /// The log end offset (exclusive). In Kafka, it includes the records above the high watermark.
     pub end: Offset,
     pub leader_epoch: LeaderEpoch,
-    /// None in a cluster without roles.
-    pub standing: Option<MirrorStanding>,
+    /// The partition's mirroring status. `None` in a cluster without mirror roles.
+    pub standing/*>mirror_status*/: Option<MirrorStanding>,
 }
 
-/// Each partition that a cluster has of some topics, or why it is not known.
-pub(super) type Logs = Each<Result<Log, String>>;
+/// The state of each partition of some topics in one cluster, or the reason why it is unknown.
+pub(super) type Logs/*>LogStates*/ = Each<Result<Log, String>>;
 
-/// A cluster whose logs are to be read.
-pub(super) struct LogReader<'a> {
+/// Reads the offsets of partitions from the leaders of one cluster.
+pub(super) struct LogReader/*>LogStateReader*/<'a> {
     pub cluster: Cluster<'a>,
+    /// Whether the cluster is a corelog that supports mirror roles.
     pub has_roles: bool,
     pub metadata: Metadata,
 }
 
 impl LogReader<'_> {
-    /// An offline partition holds up no other.
+    /// Reads the state of all partitions of these topics. An offline partition holds up no other.
     pub(super) async fn read(&self, topics: &[&MirroredTopic]) -> Logs {
         let mut logs = Logs::new();
-        let mut led = Each::new();
+        let mut leader_epochs = Each::new();
         let names: BTreeSet<&String> = topics.iter().map(|topic| &topic.name).collect();
         let described = self.metadata.topics.iter();
         for (name, topic) in described.filter(|(name, _)| names.contains(name)) {
-            for (index, partition) in &topic.partitions {
-                let at = TopicPartition::new(name, *index);
-                if partition.leader.is_some() {
-                    led.insert(at, partition.leader_epoch);
+            for (index, metadata) in &topic.partitions {
+                let partition = TopicPartition::new(name, *index);
+                if metadata.leader.is_some() {
+                    leader_epochs.insert(partition, metadata.leader_epoch);
                 } else {
-                    logs.insert(at, Err("it is offline".to_owned()));
+                    logs.insert(partition, Err("it is offline".to_owned()));
                 }
             }
         }
         if self.has_roles {
-            logs.extend(self.read_standings(led).await);
+            logs.extend(self.read_standings(leader_epochs).await);
         } else {
-            logs.extend(self.read_offsets(led).await);
+            logs.extend(self.read_offsets(leader_epochs).await);
         }
         logs
     }
 
-    async fn read_standings(&self, led: Each<LeaderEpoch>) -> Logs {
-        let asked: Vec<_> = led.keys().cloned().collect();
-        let mut standings = self.cluster.client.mirror_standings(&asked).await;
-        let logs = led.into_iter().map(|(at, leader_epoch)| {
-            let log = take_answer(&mut standings, &at).map(|standing| Log {
-                start: standing.log_start,
-                last_stable: standing.last_stable,
-                end: standing.end,
+    /// Reads the state of these partitions from their mirroring status, in a corelog cluster.
+    async fn read_standings/*>read_mirror_statuses*/(&self, leader_epochs: Each<LeaderEpoch>) -> Logs {
+        let partitions: Vec<_> = leader_epochs.keys().cloned().collect();
+        let mut statuses = self.cluster.client.mirror_standings(&partitions).await;
+        let logs = leader_epochs.into_iter().map(|(partition, leader_epoch)| {
+            let log = take_answer(&mut statuses, &partition).map(|status| Log {
+                start: status.log_start,
+                last_stable: status.last_stable,
+                end: status.end,
                 leader_epoch,
-                standing: Some(standing),
+                standing: Some(status),
             });
-            (at, log)
+            (partition, log)
         });
         logs.collect()
     }
 
-    async fn read_offsets(&self, led: Each<LeaderEpoch>) -> Logs {
+    /// Reads the state of these partitions with ListOffsets, in a cluster without mirror roles.
+    async fn read_offsets(&self, leader_epochs: Each<LeaderEpoch>) -> Logs {
         let client = self.cluster.client;
-        let asked: Vec<_> = led.keys().cloned().collect();
-        let list = |which, isolation| {
-            let items = asked.iter().map(|at| (at.clone(), which));
+        let partitions: Vec<_> = leader_epochs.keys().cloned().collect();
+        let list = |position, isolation| {
+            let items = partitions.iter().map(|partition| (partition.clone(), position));
             client.list_offsets(items.collect(), isolation)
         };
-        // In this order, no offset of a growing log exceeds the next one.
+        // This order guarantees start <= last stable offset <= end, even while the log grows.
         let mut starts = Each::from_iter(list(OffsetAt::Earliest, Isolation::Uncommitted).await);
         let mut stable = Each::from_iter(list(OffsetAt::Latest, Isolation::Committed).await);
-        let mut ends = Each::from_iter(client.log_ends(&asked).await);
-        let mut log = |at: &TopicPartition, leader_epoch| {
+        let mut ends = Each::from_iter(client.log_ends(&partitions).await);
+        let mut log = |partition: &TopicPartition, leader_epoch| {
             Ok(Log {
-                start: take_offset(&mut starts, at)?,
-                last_stable: take_offset(&mut stable, at)?,
-                end: take_offset(&mut ends, at)?,
+                start: take_offset(&mut starts, partition)?,
+                last_stable: take_offset(&mut stable, partition)?,
+                end: take_offset(&mut ends, partition)?,
                 leader_epoch,
                 standing: None,
             })
         };
-        led.iter()
-            .map(|(at, epoch)| (at.clone(), log(at, *epoch)))
+        leader_epochs.iter()
+            .map(|(partition, epoch)| (partition.clone(), log(partition, *epoch)))
             .collect()
     }
 }
 
-fn take_answer<T>(
-    answers: &mut Each<Result<T, ClientError>>,
-    at: &TopicPartition,
+/// Removes and returns a partition's response, or a message on why there is none.
+fn take_answer/*>take_response*/<T>(
+    responses: &mut Each<Result<T, ClientError>>,
+    partition: &TopicPartition,
 ) -> Result<T, String> {
-    let answer = answers.remove(at).ok_or(NO_ANSWER)?;
-    answer.map_err(|error| error.to_string())
+    let response = responses.remove(partition).ok_or(NO_ANSWER)?;
+    response.map_err(|error| error.to_string())
 }
 
+/// Removes and returns a partition's listed offset, or a message on why there is none.
 fn take_offset(
-    answers: &mut Each<Result<FoundOffset, ClientError>>,
-    at: &TopicPartition,
+    responses: &mut Each<Result<FoundOffset, ClientError>>,
+    partition: &TopicPartition,
 ) -> Result<Offset, String> {
-    Ok(take_answer(answers, at)?.offset.ok_or(NO_ANSWER)?)
+    Ok(take_answer(responses, partition)?.offset.ok_or(NO_ANSWER)?)
 }

@@ -1,12 +1,12 @@
-//! The one comparison of two clusters, and the task that repeats it in `mirror run`.
+//! Compares two clusters, for the switch commands and periodically in `mirror run`.
 //!
-//! It joins the differences of topics, partitions, groups, settings and permissions. It never
+//! It collects the differences in topics, partitions, groups, settings and permissions. It never
 //! changes a role or a fence: `switch` decides what follows from a difference.
 
 mod compare;
-mod detail;
+mod detail/*>report*/;
 mod disks;
-mod follower;
+mod follower/*>periodic*/;
 mod identity;
 mod last_batch;
 mod latest;

@@ -11,41 +11,44 @@ use super::logs::Log;
 use crate::difference::SwitchDirection;
 use crate::{Difference, Severity};
 
-/// Producers stop until the lag is gone, so no switch starts with more.
+/// The largest lag with which a switch may start. Producers are fenced until the lag is gone.
 const LAG_MAX: Duration = Duration::from_secs(5);
-pub(super) const WAITS_FOR_RUN: &str =
+/// The remedy for a difference that the mirror process resolves by itself.
+pub(super) const WAITS_FOR_RUN/*>PENDING_REMEDY*/: &str =
     "A planned switch waits for that, and needs 'corelog mirror run'.";
 
-/// A partition in both clusters.
+/// The logs of one partition at the old and the new primary.
 pub(super) struct LogPair<'a> {
-    pub at: &'a TopicPartition,
+    pub at/*>partition*/: &'a TopicPartition,
     pub direction: SwitchDirection,
-    /// At the cluster that takes the writes before the switch. It was read after `new`.
+    /// The log at the cluster that accepts writes before the switch. It was read after `new`.
     pub old: &'a Log,
+    /// The log at the cluster that accepts writes after the switch.
     pub new: &'a Log,
 }
 
 impl LogPair<'_> {
-    /// The differences of a partition whose records flow to the new primary. `reporting_cluster`
-    /// is the id of the new primary, or of the old one if the new one is Kafka.
+    /// Returns the differences of a partition whose records flow to the new primary.
+    /// `reporting_cluster` is the id of the new primary, or of the old one if the new one is Kafka.
     pub(super) fn differences(&self, reporting_cluster: &str) -> Vec<Difference> {
-        let mut found = Vec::from_iter(self.unready(reporting_cluster));
-        found.extend(self.undeleted());
-        found.extend(self.deleted_early());
-        found.extend(self.skipped());
-        found.extend(self.unequal_ends());
-        found.extend(self.unknown_level());
-        for standing in [&self.old.standing, &self.new.standing]
+        let mut differences = Vec::from_iter(self.unready(reporting_cluster));
+        differences.extend(self.undeleted());
+        differences.extend(self.deleted_early());
+        differences.extend(self.skipped());
+        differences.extend(self.unequal_ends());
+        differences.extend(self.unknown_level());
+        for status in [&self.old.standing, &self.new.standing]
             .into_iter()
             .flatten()
         {
-            let warning = standing.hold.and_then(|hold| hold.warning(standing.role));
-            found.extend(warning.map(|warning| self.explained(Severity::Warning, &warning)));
+            let warning = status.hold.and_then(|hold| hold.warning(status.role));
+            differences.extend(warning.map(|warning| self.explained(Severity::Warning, &warning)));
         }
-        found
+        differences
     }
 
-    /// Whether the mirror process reports no lag and a remark, although the ends differ.
+    /// Returns whether the old primary's log may end in a compaction gap: the mirror is shorter,
+    /// but its process reports a message and no lag.
     pub(super) fn may_end_in_gap(&self) -> bool {
         let report = self.new.standing.as_ref().and_then(fresh_report);
         self.new.end < self.old.end
@@ -56,15 +59,16 @@ impl LogPair<'_> {
             })
     }
 
-    /// The standing that has the reports of the mirror process.
-    fn reported(&self) -> Option<&MirrorStanding> {
+    /// Returns the status from the cluster that receives the mirror process's reports.
+    fn reported/*>reported_status*/(&self) -> Option<&MirrorStanding> {
         self.new.standing.as_ref().or(self.old.standing.as_ref())
     }
 
-    /// Why the mirror process can't be counted on to finish this partition soon.
-    fn unready(&self, cluster_id: &str) -> Option<Difference> {
-        let standing = self.reported()?;
-        let Some(report) = fresh_report(standing) else {
+    /// Returns a fatal difference if the mirror process is silent, lagging or not running, and so
+    /// won't finish this partition soon.
+    fn unready/*>check_mirror_process*/(&self, cluster_id: &str) -> Option<Difference> {
+        let status = self.reported()?;
+        let Some(report) = fresh_report(status) else {
             let silent = self.difference(Severity::Fatal, "no mirror process reports on it");
             return Some(
                 silent
@@ -72,7 +76,8 @@ impl LogPair<'_> {
                     .transient(),
             );
         };
-        // Only decided records go back to Kafka, and the failback aborts the transaction.
+        // Only records below the last stable offset are mirrored back to Kafka, and the failback
+        // aborts the transaction.
         let waits_for_transaction = self.new.standing.is_none()
             && self.new.end == self.old.last_stable
             && self.old.last_stable < self.old.end;
@@ -85,18 +90,18 @@ impl LogPair<'_> {
                     .with_remedy("Wait until 'corelog mirror status' shows less.")
             }
             state => {
-                let why = report.explain(standing.role, cluster_id);
+                let reason = report.explain(status.role, cluster_id);
                 self.explained(
                     Severity::Fatal,
-                    &format!("its state is '{}': {why}", state.name()),
+                    &format!("its state is '{}': {reason}", state.name()),
                 )
             }
         };
         Some(difference.transient())
     }
 
-    /// The records that a switch makes readable again.
-    pub(super) fn undeleted(&self) -> Option<Difference> {
+    /// Returns a warning if the switch makes records readable that the old primary has deleted.
+    pub(super) fn undeleted/*>check_reappearing_records*/(&self) -> Option<Difference> {
         let (old_side, new_side) = self.direction.side_names();
         let range = offsets(self.new.start, self.old.start.min(self.new.end))?;
         // These offsets may hold only fillers and markers.
@@ -110,10 +115,12 @@ impl LogPair<'_> {
         )
     }
 
-    /// The records that the source has deleted, and that `failback --new-offsets` may pass over.
-    pub(super) fn not_sent_again(&self, target: &MirrorTarget) -> Option<Difference> {
+    /// Returns a difference for the records that the source has deleted, and that
+    /// `failback --new-offsets` may skip.
+    pub(super) fn not_sent_again/*>check_records_not_resent*/(&self, target: &MirrorTarget) -> Option<Difference> {
         let mut difference = self.deleted_early()?;
-        // Without a way back, the source's offsets after the promotion usually held other records.
+        // Without reverse mirroring, the source's offsets after the promotion usually held other
+        // records.
         if !target.reverse {
             difference.severity = Severity::Warning;
         }
@@ -124,7 +131,8 @@ impl LogPair<'_> {
         ))
     }
 
-    fn skipped(&self) -> Option<Difference> {
+    /// Returns a warning if the old primary deleted offsets before they were mirrored.
+    fn skipped/*>check_skipped_offsets*/(&self) -> Option<Difference> {
         let (old_side, _) = self.direction.side_names();
         let (report, _) = self.reported()?.report.as_ref()?;
         let count = Some(report.skipped_offsets).filter(|count| *count > 0)?;
@@ -137,13 +145,13 @@ impl LogPair<'_> {
         )
     }
 
-    /// The records that only the old primary still has.
-    fn deleted_early(&self) -> Option<Difference> {
+    /// Returns a difference if the new primary has deleted records that the old one still has.
+    fn deleted_early/*>check_deleted_early*/(&self) -> Option<Difference> {
         let (old_side, new_side) = self.direction.side_names();
         let range = offsets(self.old.start, self.new.start.min(self.old.end))?;
-        // The new primary took writes up to this offset once. Its standby of that time has kept
-        // what it deleted, as a safeguard.
-        let own_end = match self.direction {
+        // The new primary once accepted writes up to this offset. If it deleted records at that
+        // time, its standby has kept them as a safeguard.
+        let former_primary_end = match self.direction {
             SwitchDirection::ToDestination => self.new.standing.as_ref().map(|new| new.role_offset),
             SwitchDirection::ToSource => self
                 .old
@@ -151,7 +159,7 @@ impl LogPair<'_> {
                 .as_ref()
                 .and_then(|old| old.promotion_offset),
         };
-        let is_safeguard = Some(self.new.start) <= own_end;
+        let is_safeguard = Some(self.new.start) <= former_primary_end;
         let severity = if is_safeguard {
             Severity::Warning
         } else {
@@ -164,7 +172,9 @@ impl LogPair<'_> {
         )))
     }
 
-    fn unequal_ends(&self) -> Option<Difference> {
+    /// Returns a difference if the log ends or last stable offsets disagree, or if the mirror
+    /// process has yet to confirm the end of a Kafka log.
+    fn unequal_ends/*>check_ends*/(&self) -> Option<Difference> {
         let (old_side, new_side) = self.direction.side_names();
         let pending = |message: String| {
             Some(
@@ -185,7 +195,7 @@ impl LogPair<'_> {
             return Some(ahead.with_remedy(remedy).transient());
         }
         if self.new.standing.is_none() {
-            // Somebody else may have written to Kafka, so the mirror process must vouch for its end.
+            // Somebody else may have written to Kafka, so the mirror process must confirm its end.
             let confirmed = self
                 .reported()
                 .and_then(fresh_report)
@@ -211,9 +221,10 @@ impl LogPair<'_> {
         None
     }
 
-    fn unknown_level(&self) -> Option<Difference> {
-        let standing = self.new.standing.as_ref()?;
-        if standing.role != Role::Mirror || matches!(standing.last_level, LastLevel::Ago(_)) {
+    /// Returns a warning if it is unknown when the mirror was last caught up.
+    fn unknown_level/*>check_last_caught_up*/(&self) -> Option<Difference> {
+        let status = self.new.standing.as_ref()?;
+        if status.role != Role::Mirror || matches!(status.last_level, LastLevel::Ago(_)) {
             return None;
         }
         let message = "it is not known when the mirror last had all records, so missed tombstones may go unnoticed";
@@ -222,12 +233,13 @@ impl LogPair<'_> {
         ))
     }
 
+    /// Creates a difference that names this partition.
     fn difference(&self, severity: Severity, message: &str) -> Difference {
         Difference::of_partition(self.at, severity, message)
     }
 
-    /// For a text whose first sentence is the cause. Any further ones are the remedy.
-    fn explained(&self, severity: Severity, text: &str) -> Difference {
+    /// Creates a difference from a text whose first sentence is the cause. The rest is the remedy.
+    fn explained/*>difference_from_text*/(&self, severity: Severity, text: &str) -> Difference {
         let text = text.trim_end_matches('.');
         let (cause, remedy) = text
             .split_once(". ")
@@ -237,23 +249,25 @@ impl LogPair<'_> {
     }
 }
 
-fn fresh_report(standing: &MirrorStanding) -> Option<&MirrorReport> {
-    let (report, age) = standing.report.as_ref()?;
+/// Returns the mirror process's report, unless the process has been silent for too long.
+fn fresh_report(status: &MirrorStanding) -> Option<&MirrorReport> {
+    let (report, age) = status.report.as_ref()?;
     (*age < MirrorReport::SILENCE_MAX).then_some(report)
 }
 
-/// The offsets from `start` to the exclusive `end`, in words. None if there are none.
-pub(crate) fn offsets(start: Offset, end: Offset) -> Option<String> {
+/// Formats the offsets `start..end` as an inclusive range, such as "offsets 5 to 7". Returns `None`
+/// if the range is empty.
+pub(crate) fn offsets/*>format_offset_range*/(start: Offset, end: Offset) -> Option<String> {
     (start < end).then(|| format!("offsets {start} to {}", end.plus(-1)))
 }
 
-/// Why the old source can't go on with the records after the promotion. A partition that came
-/// later has no promotion offset.
-pub(crate) fn divergence(promotion: Option<Offset>, source_end: Offset) -> Option<String> {
-    let promotion = promotion.unwrap_or_default();
+/// Describes the offsets that are stranded or lost at a source whose log doesn't end at the
+/// promotion offset. A partition that was added after the promotion has no promotion offset.
+pub(crate) fn divergence/*>describe_divergence*/(promotion_offset: Option<Offset>, source_end: Offset) -> Option<String> {
+    let promotion_offset = promotion_offset.unwrap_or_default();
     let stranded =
-        offsets(promotion, source_end).map(|range| format!("{range} are stranded at the source"));
+        offsets(promotion_offset, source_end).map(|range| format!("{range} are stranded at the source"));
     stranded.or_else(|| {
-        offsets(source_end, promotion).map(|range| format!("the source has lost {range}"))
+        offsets(source_end, promotion_offset).map(|range| format!("the source has lost {range}"))
     })
 }

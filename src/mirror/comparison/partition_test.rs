@@ -1,4 +1,4 @@
-//! The differences between the two logs of a partition.
+//! Tests the differences between the two logs of a partition.
 
 use std::time::Duration;
 
@@ -18,10 +18,11 @@ use super::transactions::OpenTransactions;
 use crate::Severity::{self, Blocking, Fatal, Pending, Warning};
 use crate::difference::SwitchDirection::{self, ToDestination, ToSource};
 
-fn at() -> TopicPartition {
+fn at/*>test_partition*/() -> TopicPartition {
     TopicPartition::new("t", PartitionIndex(0))
 }
 
+/// Returns a Kafka log with these offsets.
 fn kafka([start, last_stable, end]: [i64; 3]) -> Log {
     Log {
         start: Offset(start),
@@ -32,13 +33,14 @@ fn kafka([start, last_stable, end]: [i64; 3]) -> Log {
     }
 }
 
-/// A log that was once promoted at offset 4. The mirror process has seen the other one end at 9.
+/// Returns a mirror that was once promoted at offset 4. Its process last saw the other log end at
+/// 9.
 fn corelog(offsets: [i64; 3]) -> Log {
     let report = MirrorReport {
         source_end: Some(Offset(9)),
         ..MirrorReport::default()
     };
-    let standing = MirrorStanding {
+    let status = MirrorStanding {
         role: Role::Mirror,
         promotion_offset: Some(Offset(4)),
         last_level: LastLevel::Ago(Duration::ZERO),
@@ -46,12 +48,12 @@ fn corelog(offsets: [i64; 3]) -> Log {
         ..MirrorStanding::default()
     };
     Log {
-        standing: Some(standing),
+        standing: Some(status),
         ..kafka(offsets)
     }
 }
 
-fn reported(mut log: Log, state: CopyState, lag_seconds: u64, age_seconds: u64) -> Log {
+fn reported/*>with_report*/(mut log: Log, state: CopyState, lag_seconds: u64, age_seconds: u64) -> Log {
     let (report, age) = log.standing.as_mut().unwrap().report.as_mut().unwrap();
     report.state = state;
     report.lag = Duration::from_secs(lag_seconds);
@@ -61,16 +63,16 @@ fn reported(mut log: Log, state: CopyState, lag_seconds: u64, age_seconds: u64) 
 
 #[track_caller]
 fn check(direction: SwitchDirection, old: &Log, new: &Log, expected: &[Severity]) {
-    let found = LogPair {
+    let differences = LogPair {
         at: &at(),
         direction,
         old,
         new,
     }
     .differences("b");
-    let severities: Vec<_> = found.iter().map(|one| one.severity).collect();
-    assert_eq!(severities, expected, "{found:?}");
-    assert!(found.iter().all(|one| one.remedy.ends_with('.')));
+    let severities: Vec<_> = differences.iter().map(|difference| difference.severity).collect();
+    assert_eq!(severities, expected, "{differences:?}");
+    assert!(differences.iter().all(|difference| difference.remedy.ends_with('.')));
 }
 
 #[test]
@@ -114,9 +116,9 @@ fn only_a_fresh_report_of_a_small_lag_counts() {
         check(ToDestination, &source, &mirror, expected);
     }
     let mut unknown = corelog([0, 9, 9]);
-    let standing = unknown.standing.as_mut().unwrap();
-    standing.report = None;
-    standing.last_level = LastLevel::Unknown;
+    let status = unknown.standing.as_mut().unwrap();
+    status.report = None;
+    status.last_level = LastLevel::Unknown;
     check(ToDestination, &source, &unknown, &[Fatal, Warning]);
 }
 
@@ -136,12 +138,12 @@ fn a_transaction_is_stuck_while_the_last_stable_offset_stands_still() {
     ] {
         let mut transactions = OpenTransactions::default();
         let mut now = Instant::now();
-        let found = [3, 3, 3, 5, 9].map(|stable| {
+        let stuck_counts = [3, 3, 3, 5, 9].map(|stable| {
             now += Duration::from_secs(10);
             let logs = [(at(), Ok(kafka([0, stable, 9])))].into();
             transactions.observe(stage, &logs, now).len()
         });
-        assert_eq!(found, expected, "{stage:?}");
+        assert_eq!(stuck_counts, expected, "{stage:?}");
     }
 }
 
@@ -160,9 +162,9 @@ fn a_last_gap_must_hide_no_record() {
 #[test]
 fn skipped_offsets_and_the_deletions_of_a_former_primary_are_warnings() {
     let mut mirror = corelog([3, 9, 9]);
-    let standing = mirror.standing.as_mut().unwrap();
-    standing.role_offset = Offset(5);
-    standing.report.as_mut().unwrap().0.skipped_offsets = 1;
+    let status = mirror.standing.as_mut().unwrap();
+    status.role_offset = Offset(5);
+    status.report.as_mut().unwrap().0.skipped_offsets = 1;
     check(
         ToDestination,
         &kafka([0, 9, 9]),

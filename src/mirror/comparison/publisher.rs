@@ -1,4 +1,4 @@
-//! Leaves the result of a comparison with the leaders of one cluster, for `status` and `failover`.
+//! Sends comparison reports to the leaders of one cluster, where `status` and `failover` read them.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ use crate::Error;
 use crate::cluster::Cluster;
 use crate::groups::leader_address;
 
-/// Keeps a request below about 4 MiB.
-const DETAILS_AT_ONCE: usize = 64;
+/// The maximum number of reports per request, which keeps it below about 4 MiB.
+const DETAILS_AT_ONCE/*>REPORTS_PER_REQUEST_MAX*/: usize = 64;
 
-/// The connections over which details are sent.
-pub(super) struct Publisher<'a> {
+/// Sends comparison reports to the leaders of one cluster, and keeps the connections.
+pub(super) struct Publisher/*>ReportPublisher*/<'a> {
     cluster: Cluster<'a>,
-    /// To the leaders of the last round, by address.
+    /// The connections to the leaders of the last round, by address.
     connections: BTreeMap<String, Connection>,
 }
 
@@ -30,14 +30,15 @@ impl<'a> Publisher<'a> {
         }
     }
 
-    /// Sends each detail to the leader of its topic's partition 0.
+    /// Sends each report to the leader of its topic's partition 0. Tries all leaders, and returns
+    /// the first error.
     pub(super) async fn publish(
         &mut self,
-        details: Vec<(&MirroredTopic, Detail)>,
+        reports: Vec<(&MirroredTopic, Detail)>,
     ) -> Result<(), Error> {
         let cluster = self.cluster;
         let failed = |error| cluster.failed("report the comparison", error);
-        let names: Vec<&str> = details
+        let names: Vec<&str> = reports
             .iter()
             .map(|(topic, _)| topic.name.as_str())
             .collect();
@@ -47,13 +48,13 @@ impl<'a> Publisher<'a> {
             .await
             .map_err(failed)?;
         let mut by_leader: BTreeMap<String, Vec<MirrorAppend>> = BTreeMap::new();
-        for (topic, detail) in details {
-            let first = TopicPartition::new(&topic.name, PartitionIndex(0));
-            if let Some(address) = leader_address(&metadata, &first) {
+        for (topic, report) in reports {
+            let first_partition = TopicPartition::new(&topic.name, PartitionIndex(0));
+            if let Some(address) = leader_address(&metadata, &first_partition) {
                 by_leader
                     .entry(address)
                     .or_default()
-                    .push(part(topic, detail));
+                    .push(part(topic, report));
             }
         }
         self.connections
@@ -66,13 +67,15 @@ impl<'a> Publisher<'a> {
         outcome.map_err(failed)
     }
 
+    /// Sends the parts to one broker. The connection is kept only if that succeeds.
     async fn send(&mut self, address: String, parts: &[MirrorAppend]) -> Result<(), ClientError> {
         let connection = match self.connections.remove(&address) {
             Some(connection) => connection,
             None => self.cluster.client.open(&address).await?,
         };
         for parts in parts.chunks(DETAILS_AT_ONCE) {
-            // A part is refused while its leader or role changes. `status` then shows an old age.
+            // Holder 0 claims no partition. A part is refused while its leader or role changes, and
+            // `status` then shows the age of an older report.
             connection.mirror_append(0, parts).await?;
         }
         self.connections.insert(address, connection);
@@ -80,7 +83,8 @@ impl<'a> Publisher<'a> {
     }
 }
 
-fn part(topic: &MirroredTopic, detail: Detail) -> MirrorAppend {
+/// Builds the part of a MirrorAppend request that carries only a topic's comparison report.
+fn part/*>report_part*/(topic: &MirroredTopic, report: Detail) -> MirrorAppend {
     let generation = topic.target.generation;
     MirrorAppend {
         topic: topic.id,
@@ -94,7 +98,7 @@ fn part(topic: &MirroredTopic, detail: Detail) -> MirrorAppend {
         detail: Some(
             Detail {
                 generation,
-                ..detail
+                ..report
             }
             .encode(),
         ),

@@ -14,31 +14,36 @@ use crate::difference::{Scope, SwitchDirection};
 use crate::{Difference, Error, Severity};
 
 /// The states in which a transaction has yet to write its markers.
-pub(crate) const OPEN_STATES: [&str; 4] = [
+pub(crate) const OPEN_STATES/*>OPEN_TRANSACTION_STATES*/: [&str; 4] = [
     "Ongoing",
     "PrepareCommit",
     "PrepareAbort",
     "PrepareEpochFence",
 ];
-/// Half of a switch's default timeout.
+/// The time without progress of the last stable offset after which `mirror run` reports a
+/// transaction. It is half of a switch's default timeout.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
 
-/// Follows the last stable offsets. That needs neither a wall clock nor a permission.
+/// Detects stuck transactions by tracking the last stable offsets. That needs neither a wall clock
+/// nor a permission.
 #[derive(Default)]
-pub(super) struct OpenTransactions {
-    seen: Each<StableOffset>,
+pub(super) struct OpenTransactions/*>StuckTransactionDetector*/ {
+    seen/*>stable_offsets*/: Each<StableOffset>,
 }
 
+/// A partition's last stable offset, and how long it has been unchanged.
 #[derive(Clone, Copy)]
-struct StableOffset {
+struct StableOffset/*>ObservedStableOffset*/ {
     offset: Offset,
-    /// When it last moved, or was at the log's end.
+    /// The last time that the offset moved, or was at the log end.
     since: Instant,
-    /// One of the two has been observed.
+    /// Whether the offset was ever observed to move, or to be at the log end.
     was_live: bool,
 }
 
 impl OpenTransactions {
+    /// Returns a difference for each of the old primary's `logs` with a transaction that may delay
+    /// a switch.
     pub(super) async fn differences(
         &mut self,
         scope: &Scope<'_>,
@@ -54,8 +59,8 @@ impl OpenTransactions {
             .is_none_or(|flags| flags.reverse || !flags.no_fence);
         let aborts = scope.direction == SwitchDirection::ToSource
             || (scope.sides.source_has_roles && sets_role);
-        let found = stuck.iter().map(|(at, from)| {
-            let id = ids.get(at);
+        let differences = stuck.iter().map(|(partition, from)| {
+            let id = ids.get(partition);
             let message = match id {
                 Some(id) => {
                     format!("transaction '{id}' is open at the {side}, from offset {from} on")
@@ -77,50 +82,52 @@ impl OpenTransactions {
                      mirror's user may describe transactional ids."
                 ),
             };
-            // `--accept` lets a switch start in the hope that it ends. No switch ends before it.
+            // With `--accept`, a switch may start despite the transaction. But no switch finishes
+            // while it is open.
             let severity = if stage == Stage::BehindFence || (aborts && id.is_some()) {
                 Severity::Pending
             } else {
                 Severity::Blocking
             };
-            Difference::of_partition(at, severity, &message)
+            Difference::of_partition(partition, severity, &message)
                 .with_remedy(remedy)
                 .transient()
         });
-        Ok(found.collect())
+        Ok(differences.collect())
     }
 
-    /// Returns the last stable offsets that may hold up a switch. A busy partition always has an
-    /// open transaction, so before the fence only an offset that stands still counts.
+    /// Records the last stable offsets, and returns those that may delay a switch. A busy partition
+    /// always has an open transaction, so before the fence only an offset without progress counts.
     pub(super) fn observe(&mut self, stage: Stage, logs: &Logs, now: Instant) -> Each<Offset> {
         let mut before = std::mem::take(&mut self.seen);
         let mut stuck = Each::new();
-        for (at, log) in logs {
+        for (partition, log) in logs {
             let Ok(log) = log else { continue };
             let is_open = log.last_stable < log.end;
-            let stable = match before.remove(at) {
-                Some(known) if is_open && known.offset == log.last_stable => known,
-                known => StableOffset {
+            let stable = match before.remove(partition) {
+                Some(previous) if is_open && previous.offset == log.last_stable => previous,
+                previous => StableOffset {
                     offset: log.last_stable,
                     since: now,
-                    was_live: known.is_some() || !is_open,
+                    was_live: previous.is_some() || !is_open,
                 },
             };
-            let counts = match stage {
+            let is_stuck = match stage {
                 Stage::Following => now - stable.since >= STUCK_AFTER,
                 Stage::BeforeFence => !stable.was_live,
                 Stage::BehindFence => true,
             };
-            if is_open && counts {
-                stuck.insert(at.clone(), stable.offset);
+            if is_open && is_stuck {
+                stuck.insert(partition.clone(), stable.offset);
             }
-            self.seen.insert(at.clone(), stable);
+            self.seen.insert(partition.clone(), stable);
         }
         stuck
     }
 }
 
-/// The id of each partition's oldest open transaction, if coordinators list all that are open in it.
+/// Returns the id of each partition's oldest open transaction, if the coordinators list all
+/// transactions that are open in that partition.
 async fn transactional_ids(
     cluster: Cluster<'_>,
     stuck: &Each<Offset>,
@@ -136,16 +143,17 @@ async fn transactional_ids(
         .list_transactions(&OPEN_STATES.map(str::to_owned))
         .await;
     let listed = listed.map_err(|error| cluster.failed("list the transactions", error))?;
-    let listed: BTreeMap<_, _> = listed.iter().map(|one| (one.producer, &one.id)).collect();
-    for (at, producers) in producers {
+    let listed: BTreeMap<_, _> = listed.iter().map(|transaction| (transaction.producer, &transaction.id)).collect();
+    for (partition, producers) in producers {
         // If the leader refuses, the transaction is still reported, only without its id.
         let open = producers
             .iter()
             .flatten()
-            .filter(|one| one.open_from.is_some());
-        let named = open.map(|one| Some((one.open_from, *listed.get(&one.producer)?)));
+            .filter(|state| state.open_from.is_some());
+        let named = open.map(|state| Some((state.open_from, *listed.get(&state.producer)?)));
+        // `None` sorts first, so one unlisted transaction leaves the partition without an id.
         if let Some(Some((_, id))) = named.min() {
-            ids.insert(at, id.clone());
+            ids.insert(partition, id.clone());
         }
     }
     Ok(ids)

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use crate::pair::topics::belongs_to;
 use crate::{Difference, DifferenceKind, Severity};
 
-/// Why a group that reads these topics is not safe to move. None if no difference concerns it.
-pub(super) fn obstacle(
+/// Returns the reason why a group that reads these topics is not safe to move, or `None` if no
+/// difference concerns it.
+pub(super) fn obstacle/*>find_obstacle*/(
     group: &str,
     read_topics: &BTreeSet<String>,
     differences: &[Difference],
@@ -45,8 +46,8 @@ mod tests {
             ("shop-in", Severity::Blocking, false),
             ("other-counts-changelog", Severity::Fatal, true),
         ] {
-            let found = Difference::new(DifferenceKind::Partitions, severity, "").with_topic(topic);
-            let obstacle = obstacle("shop", &["shop-in".to_owned()].into(), &[found]);
+            let difference = Difference::new(DifferenceKind::Partitions, severity, "").with_topic(topic);
+            let obstacle = obstacle("shop", &["shop-in".to_owned()].into(), &[difference]);
             assert_eq!(obstacle.is_none(), is_safe, "{topic} {severity:?}");
         }
     }

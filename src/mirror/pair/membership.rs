@@ -9,29 +9,30 @@ use super::unpaired::Unpaired;
 use crate::cluster::Cluster;
 use crate::{Error, Kind, Note, Selection, Severity, Sides};
 
-/// Lets deleted and excluded topics be mirrored again. A topic that only the destination has
-/// counts as promoted afterwards. Gives each topic with what follows for it.
+/// Allows deleted and excluded topics to be mirrored again. A topic that only the destination has
+/// counts as promoted afterwards. Returns each topic's name with a message for the operator.
 ///
 /// # Errors
-/// `Refused` if a pattern matches no topic, or a topic can't be mirrored; what a cluster refuses.
+/// `Refused` if a pattern matches no topic, or a topic can't be mirrored. `Client` if a request
+/// fails.
 pub async fn include(sides: &Sides, patterns: &[String]) -> Result<Vec<(String, String)>, Error> {
     let selection = Selection::parse(patterns)?;
     let destination = &sides.destination;
     let inventory = Inventory::read(sides).await?;
     let listings = inventory.listings();
-    let ours = &listings.destination.metadata.topics;
+    let destination_topics = &listings.destination.metadata.topics;
     let names = Vec::from_iter(
         listings
             .source
             .metadata
             .topics
             .keys()
-            .chain(ours.keys())
+            .chain(destination_topics.keys())
             .map(String::as_str),
     );
     if let Some(pattern) = selection.unmatched(&names).first() {
-        let why = format!("no topic of either cluster matches '{pattern}'");
-        return Err(Error::new(Kind::Refused, why));
+        let message = format!("no topic of either cluster matches '{pattern}'");
+        return Err(Error::new(Kind::Refused, message));
     }
     let is_selected = |name: &str| selection.matches(name);
     let mut changes = Vec::new();
@@ -46,15 +47,16 @@ pub async fn include(sides: &Sides, patterns: &[String]) -> Result<Vec<(String, 
     change_all(destination, &changes).await?;
     let mut lines = Vec::new();
     let mut refusals = Vec::new();
+    // With the exclusions removed, this shows what else prevents a mirror.
     for (name, reason) in listings.unpaired(destination, is_selected).await? {
         match reason {
             Unpaired::New => {
                 let text = "will be mirrored by a 'corelog mirror run' whose --topics match it";
                 lines.push((name, text.to_owned()));
             }
-            // A topic keeps its record for good, so a pattern is not enough.
+            // A topic keeps its mirror target permanently, so require its exact name.
             Unpaired::OnlyAtDestination if sides.source_has_roles && patterns.contains(&name) => {
-                count_as_promoted(sides, ours[&name].id).await?;
+                count_as_promoted(sides, destination_topics[&name].id).await?;
                 let text = format!(
                     "counts as promoted. Now create its mirror at the source with \
                      'corelog mirror promote {name} --reverse'"
@@ -75,34 +77,34 @@ pub async fn include(sides: &Sides, patterns: &[String]) -> Result<Vec<(String, 
     Err(Error::new(Kind::Refused, refusals.join("\n")))
 }
 
-/// Leaves the topics with these names out of every pair, and removes stored patterns with their
-/// findings. Gives each name with what has happened to it.
+/// Excludes the named topics from every pair, and removes the named patterns with their stored
+/// findings. Returns each name with a message for the operator.
 ///
 /// # Errors
-/// `Refused` for a mirrored topic, or a pattern that is not stored; what the cluster refuses.
+/// `Refused` for a mirrored topic, or a pattern that is not stored. `Client` if a request fails.
 pub async fn exclude(
     destination: &Client,
     names: &[String],
 ) -> Result<Vec<(String, String)>, Error> {
     let Some(stored) = read_patterns(destination).await? else {
-        let why = "exclusions need feature level 7: run 'corelog cluster upgrade finalize', or \
+        let message = "exclusions need feature level 7: run 'corelog cluster upgrade finalize', or \
                    leave the topic out of --topics";
-        return Err(Error::new(Kind::Refused, why));
+        return Err(Error::new(Kind::Refused, message));
     };
     let mirrors = Cluster::destination(destination).mirrored().await?;
     let mut changes = Vec::new();
     let mut lines = Vec::new();
     for name in names {
-        let patterns = Vec::from_iter(stored.keys().filter(|one| one.pattern == *name).cloned());
-        let is_finding = stored.values().flatten().any(|one| one.topic == *name);
+        let patterns = Vec::from_iter(stored.keys().filter(|key| key.pattern == *name).cloned());
+        let is_reported = stored.values().flatten().any(|finding| finding.topic == *name);
         let text = if name.contains(['*', '?']) {
             if patterns.is_empty() {
                 return Err(unknown_pattern(name, &stored));
             }
             "is no longer stored. A 'corelog mirror run' that still has this pattern stores it again"
-        } else if mirrors.contains_key(name) && !is_finding {
-            let why = format!("topic '{name}' is mirrored or promoted, so it can't be excluded");
-            return Err(Error::new(Kind::Refused, why));
+        } else if mirrors.contains_key(name) && !is_reported {
+            let message = format!("topic '{name}' is mirrored or promoted, so it can't be excluded");
+            return Err(Error::new(Kind::Refused, message));
         } else {
             changes.push(PairChange::Exclude(name.clone(), Exclusion::Requested));
             "gets no mirror until you run 'corelog mirror include'"
@@ -114,8 +116,8 @@ pub async fn exclude(
     Ok(lines)
 }
 
-/// Gives an ordinary topic the record of a promoted one that its source has deleted.
-async fn count_as_promoted(sides: &Sides, topic: TopicId) -> Result<(), Error> {
+/// Gives an ordinary topic the mirror target of a promoted topic that its source has deleted.
+async fn count_as_promoted/*>mark_as_promoted*/(sides: &Sides, topic: TopicId) -> Result<(), Error> {
     let note = Note {
         source_cluster: sides.source_cluster.clone(),
         ..Note::default()
@@ -134,10 +136,10 @@ async fn count_as_promoted(sides: &Sides, topic: TopicId) -> Result<(), Error> {
         .map_err(|error| Error::of(error, "include a topic at the destination"))
 }
 
-fn unknown_pattern(pattern: &str, stored: &PairPatterns) -> Error {
-    let known = Vec::from_iter(stored.keys().map(|one| one.pattern.as_str()));
-    let why = format!(
-        "'{pattern}' is not among the stored patterns, {known:?}. To exclude topics, give their names"
+fn unknown_pattern/*>unknown_pattern_error*/(pattern: &str, stored: &PairPatterns) -> Error {
+    let stored_patterns = Vec::from_iter(stored.keys().map(|key| key.pattern.as_str()));
+    let message = format!(
+        "'{pattern}' is not among the stored patterns, {stored_patterns:?}. To exclude topics, give their names"
     );
-    Error::new(Kind::Refused, why)
+    Error::new(Kind::Refused, message)
 }

@@ -1,8 +1,8 @@
-//! Which topics belong to a pair of clusters, and whether they have the same settings.
+//! Determines which topics belong to a pair of clusters, and whether their settings match.
 //!
 //! `unpaired` finds the selected topics that have no mirror. `topics` and `settings` are parts of
-//! the comparison. `stored` keeps findings at the destination, for commands without a source, and
-//! `membership` has the operator's requests.
+//! the comparison. `stored` keeps findings at the destination, for commands that run without the
+//! source. `membership` implements `mirror include` and `mirror exclude`.
 
 mod membership;
 pub(crate) mod settings;

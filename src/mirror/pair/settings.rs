@@ -1,4 +1,7 @@
-//! The comparison of topic settings, and their carry-over to the new primary.
+//! Compares topic settings, and copies them to the new primary.
+//!
+//! A *safeguard* is a standby's value that retains more data than the source's value, which
+//! `mirror run` has therefore not followed.
 
 use std::collections::BTreeMap;
 
@@ -11,33 +14,37 @@ use crate::difference::{Scope, SwitchDirection};
 use crate::rules::settings::{self as rules, Alignment, SETTINGS, Settings};
 use crate::{Difference, DifferenceKind, Error, Kind, Severity};
 
+/// The sentence that remedies add for a setting which a failover handles differently.
 const FAILOVER_KEEPS_MORE: &str = "A failover takes the value that keeps more.";
 
 /// An outcome per topic, by name.
 pub(crate) type PerTopic<T> = BTreeMap<String, Result<T, ClientError>>;
 
-/// The settings of a topic in one cluster.
-pub(crate) struct TopicSettings {
+/// The settings of a topic, as read from one cluster.
+pub(crate) struct TopicSettings/*>ObservedSettings*/ {
+    /// The effective values of the mirrored settings.
     pub values: Settings,
-    /// Those of its source, from its time as a mirror. None if they are not stored, or were not read.
-    pub of_source: Option<SourceSettings>,
+    /// The source's settings, as stored while the topic was a mirror. `None` if they are not
+    /// stored, or were not read.
+    pub of_source/*>source_settings*/: Option<SourceSettings>,
 }
 
-/// One topic of a switch.
-struct Compared {
+/// The settings of one topic at the old and the new primary.
+struct Compared/*>SettingsComparison*/ {
     name: String,
-    /// Without the safeguards.
+    /// The old primary's values, without its safeguards.
     old_primary: Settings,
     /// The values that the old primary has kept from its time as a standby.
     safeguards: Settings,
     new_primary: TopicSettings,
-    /// What gives the new primary the values of `old_primary`.
+    /// The changes that give the new primary the values of `old_primary`.
     alignment: Alignment,
 }
 
-/// Each setting that clients would find changed, unless the switch carries it over.
+/// Returns a difference for each setting that clients would find changed, unless the switch copies
+/// it. For a switch, this also validates the changes at the new primary.
 pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> {
-    let (compared, mut found) = compare(scope).await?;
+    let (compared, mut differences) = compare(scope).await?;
     let mut outcomes = PerTopic::new();
     if scope.switch.is_some() {
         let mut changes = Vec::new();
@@ -46,8 +53,8 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
             .filter(|topic| !topic.alignment.set.is_empty())
         {
             let mut values = topic.alignment.set.clone();
-            // Such a mirror refuses compaction from a client, and takes it from the switch. The
-            // present policy still tests the permission.
+            // Such a mirror lets only the switch enable compaction, and would refuse it in this
+            // request. Sending the current policy still tests the permission.
             if topic.new_primary.of_source.is_some()
                 && let Some(policy) = values.get_mut("cleanup.policy")
             {
@@ -61,24 +68,24 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
             .set_topics_settings(&changes, true)
             .await)
             .map_err(|error| Error::of(error, "validate the new primary's settings"))?;
-        found.extend(weak_durabilities(scope).await?);
+        differences.extend(weak_durabilities(scope).await?);
     }
     for topic in &compared {
         let refusal = outcomes.remove(&topic.name).and_then(Result::err);
         let refusal = refusal.filter(|error| !error.is_retriable());
         for key in topic.alignment.set.keys() {
-            found.push(topic.difference(key, scope.direction, refusal.as_ref()));
+            differences.push(topic.difference(key, scope.direction, refusal.as_ref()));
         }
         for (key, kept) in &topic.safeguards {
-            found.push(kept_safeguard(&topic.name, key, kept));
+            differences.push(kept_safeguard(&topic.name, key, kept));
         }
     }
-    Ok(found)
+    Ok(differences)
 }
 
 /// Gives the new primary the old one's settings. This ends the standby's safeguards, so it is the
-/// last step before the roles change. A topic that refuses remains a difference.
-pub(crate) async fn carry_over(scope: &Scope<'_>) -> Result<(), Error> {
+/// last step before the roles change. A refused change remains a difference.
+pub(crate) async fn carry_over/*>copy_to_new_primary*/(scope: &Scope<'_>) -> Result<(), Error> {
     let (mut compared, _) = compare(scope).await?;
     compared.retain(|topic| topic.new_primary.needs(&topic.alignment));
     let client = scope.new_primary();
@@ -100,14 +107,15 @@ pub(crate) async fn carry_over(scope: &Scope<'_>) -> Result<(), Error> {
             Some(record) if record.target.role == Role::Mirror => {
                 writes.align(record, &topic.new_primary, topic.alignment);
             }
-            // Another command has promoted it, so its settings are its own.
+            // Another command has promoted the topic, so it no longer follows the source.
             Some(_) if scope.direction == SwitchDirection::ToDestination => {}
             _ => writes.set(&topic.name, topic.alignment.set),
         }
     }
     let outcomes = (writes.send(client).await)
         .map_err(|error| Error::of(error, "change the new primary's settings"))?;
-    // The validation of `differences` doesn't need this right, so it would not name the cause.
+    // The validation in `differences` doesn't need this permission, so it would not report the
+    // cause.
     let forbidden = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     let mut errors = outcomes.into_values().filter_map(Result::err);
     errors
@@ -120,28 +128,29 @@ pub(crate) async fn carry_over(scope: &Scope<'_>) -> Result<(), Error> {
         })
 }
 
-/// The settings in which the destination's topics differ from what was last seen of their sources.
+/// Returns a difference for each safeguard at the destination, judged by the stored settings of the
+/// source.
 pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Difference>, Error> {
     let records = Cluster::destination(destination).mirrored().await?;
     let names = Vec::from_iter(records.keys().map(String::as_str));
-    let all = (read_with_source(destination, &names).await)
+    let settings = (read_with_source(destination, &names).await)
         .map_err(|error| Error::of(error, "read the destination's settings"))?;
-    let mut found = Vec::new();
+    let mut differences = Vec::new();
     for (name, record) in &records {
         // `status` also serves users who may not read settings.
         let Some(Ok(TopicSettings {
             values,
-            of_source: Some(of_source),
-        })) = all.get(name)
+            of_source: Some(source_settings),
+        })) = settings.get(name)
         else {
             continue;
         };
-        for (key, kept) in rules::safeguards(values, of_source) {
-            let Some(source) = of_source.get(&key).map(|source| &source.value) else {
+        for (key, kept) in rules::safeguards(values, source_settings) {
+            let Some(source) = source_settings.get(&key).map(|source| &source.value) else {
                 continue;
             };
-            found.push(if record.target.role == Role::Mirror {
-                unequal(name, &key, [source, &kept], Severity::Warning).with_remedy(format!(
+            differences.push(if record.target.role == Role::Mirror {
+                unequal(name, &key, source, &kept, Severity::Warning).with_remedy(format!(
                     "A promotion sets the source's value. {FAILOVER_KEEPS_MORE}"
                 ))
             } else {
@@ -151,40 +160,41 @@ pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Differ
             });
         }
     }
-    Ok(found)
+    Ok(differences)
 }
 
-/// Reads the settings that mirrors follow.
-pub(crate) async fn read_values(
+/// Reads the mirrored settings of the named topics.
+pub(crate) async fn read_values/*>read_settings*/(
     client: &Client,
     names: &[&str],
 ) -> Result<PerTopic<TopicSettings>, ClientError> {
-    let of = |values| TopicSettings {
+    let to_settings = |values| TopicSettings {
         values: rules::effective(values),
         of_source: None,
     };
-    let all = client.topics_settings(names, SETTINGS).await?.into_iter();
-    Ok(all.map(|(name, values)| (name, values.map(of))).collect())
+    let responses = client.topics_settings(names, SETTINGS).await?.into_iter();
+    Ok(responses.map(|(name, values)| (name, values.map(to_settings))).collect())
 }
 
-/// Reads them from a corelog cluster, together with what it stores of their sources.
-pub(crate) async fn read_with_source(
+/// Reads the mirrored settings of topics in a corelog cluster, together with the stored settings of
+/// their sources.
+pub(crate) async fn read_with_source/*>read_settings_with_source*/(
     client: &Client,
     names: &[&str],
 ) -> Result<PerTopic<TopicSettings>, ClientError> {
-    let mut all = read_values(client, names).await?;
+    let mut by_topic = read_values(client, names).await?;
     for (name, stored) in client.pair_topics(names).await? {
-        match (all.get_mut(&name), stored) {
+        match (by_topic.get_mut(&name), stored) {
             (Some(Ok(settings)), Ok(stored)) => settings.of_source = Some(stored.source_settings),
             (Some(settings @ Ok(_)), Err(error)) => *settings = Err(error),
             _ => {}
         }
     }
-    Ok(all)
+    Ok(by_topic)
 }
 
 impl TopicSettings {
-    /// Removes the values that a promoted topic has kept from its time as a standby, and gives them.
+    /// Removes and returns the values that a promoted topic has kept from its time as a standby.
     pub(crate) fn take_safeguards(&mut self) -> Settings {
         let unknown = SourceSettings::new();
         let kept = rules::safeguards(&self.values, self.of_source.as_ref().unwrap_or(&unknown));
@@ -192,8 +202,9 @@ impl TopicSettings {
         kept
     }
 
-    /// Whether the alignment changes this topic, or what is stored of its source.
-    pub(crate) fn needs(&self, alignment: &Alignment) -> bool {
+    /// Returns whether the alignment changes this topic's settings, or the stored settings of its
+    /// source.
+    pub(crate) fn needs/*>is_changed_by*/(&self, alignment: &Alignment) -> bool {
         !alignment.set.is_empty()
             || self
                 .of_source
@@ -202,35 +213,40 @@ impl TopicSettings {
     }
 }
 
-/// The changes of many topics of one cluster, which share requests.
+/// A batch of changes to the settings of many topics in one cluster.
 #[derive(Default)]
 pub(crate) struct SettingsWrites {
+    /// The ordinary configuration changes, with their topic names.
     plain: Vec<(String, Settings)>,
+    /// The changes that also store the source's settings, through MirrorPair.
     with_source: Vec<SettingsUpdate>,
 }
 
 impl SettingsWrites {
-    /// Changes a mirror, and stores its source's settings if the cluster can.
-    pub(crate) fn align(&mut self, mirror: &MirroredTopic, present: &TopicSettings, to: Alignment) {
-        if present.of_source.is_none() {
-            return self.set(&mirror.name, to.set);
+    /// Queues a change of a mirror's settings, which also stores its source's settings if the
+    /// cluster supports that.
+    pub(crate) fn align(&mut self, mirror: &MirroredTopic, current: &TopicSettings, alignment: Alignment) {
+        if current.of_source.is_none() {
+            return self.set(&mirror.name, alignment.set);
         }
         self.with_source.push(SettingsUpdate {
             topic: mirror.name.clone(),
             source: mirror.target.source,
             revision: mirror.target.revision,
-            values: to.set,
-            source_settings: to.source_settings,
-            replaces_overrides: to.replaces_overrides,
+            values: alignment.set,
+            source_settings: alignment.source_settings,
+            replaces_overrides: alignment.replaces_overrides,
         });
     }
 
+    /// Queues an ordinary change of a topic's settings, unless `values` is empty.
     pub(crate) fn set(&mut self, topic: &str, values: Settings) {
         if !values.is_empty() {
             self.plain.push((topic.to_owned(), values));
         }
     }
 
+    /// Sends the queued changes, and returns the outcome per topic.
     pub(crate) async fn send(self, client: &Client) -> Result<PerTopic<()>, ClientError> {
         let plain = Vec::from_iter(
             self.plain
@@ -246,8 +262,9 @@ impl SettingsWrites {
     }
 }
 
-/// The topics that change their primary, and a difference for each whose settings are refused.
-async fn compare(scope: &Scope<'_>) -> Result<(Vec<Compared>, Vec<Difference>), Error> {
+/// Compares the settings of the topics whose primary changes. Also returns a difference for each
+/// topic whose settings could not be read.
+async fn compare/*>compare_settings*/(scope: &Scope<'_>) -> Result<(Vec<Compared>, Vec<Difference>), Error> {
     let sides = scope.sides;
     let is_promotion = scope.direction == SwitchDirection::ToDestination;
     let mut names = Vec::new();
@@ -256,38 +273,39 @@ async fn compare(scope: &Scope<'_>) -> Result<(Vec<Compared>, Vec<Difference>), 
             names.push(topic.name.as_str());
         }
     }
-    let theirs = if sides.source_has_roles && !is_promotion {
+    let source = if sides.source_has_roles && !is_promotion {
         read_with_source(&sides.source, &names).await
     } else {
         read_values(&sides.source, &names).await
     };
-    let mut theirs = theirs.map_err(|error| Error::of(error, "read the source's settings"))?;
-    let mut ours = (read_with_source(&sides.destination, &names).await)
+    let mut source = source.map_err(|error| Error::of(error, "read the source's settings"))?;
+    let mut destination = (read_with_source(&sides.destination, &names).await)
         .map_err(|error| Error::of(error, "read the destination's settings"))?;
     let mut compared = Vec::new();
     let mut unread = Vec::new();
     for name in names {
-        match (theirs.remove(name), ours.remove(name)) {
-            (Some(Ok(theirs)), Some(Ok(ours))) if is_promotion => {
-                compared.push(Compared::new(name, theirs.values, ours));
+        match (source.remove(name), destination.remove(name)) {
+            (Some(Ok(source)), Some(Ok(destination))) if is_promotion => {
+                compared.push(Compared::new(name, source.values, destination));
             }
-            (Some(Ok(theirs)), Some(Ok(mut ours))) => {
-                let mut safeguards = ours.take_safeguards();
-                // A value that only may be a safeguard is worth a warning if it differs.
-                let stored = ours.of_source.unwrap_or_default();
+            (Some(Ok(source)), Some(Ok(mut destination))) => {
+                let mut safeguards = destination.take_safeguards();
+                // Without a stored source value, this may not be a safeguard. Warn only if it
+                // differs from the source's current value.
+                let stored = destination.of_source.unwrap_or_default();
                 safeguards.retain(|key, kept| {
-                    stored.contains_key(key) || theirs.values.get(key).is_some_and(|at| at != kept)
+                    stored.contains_key(key) || source.values.get(key).is_some_and(|value| value != kept)
                 });
                 compared.push(Compared {
                     safeguards,
-                    ..Compared::new(name, ours.values, theirs)
+                    ..Compared::new(name, destination.values, source)
                 });
             }
             (Some(Err(error)), _) => unread.push(unreadable(name, "source", &error)),
             (_, Some(Err(error))) => unread.push(unreadable(name, "destination", &error)),
             _ => {
-                let why = format!("a broker's answer lacks the settings of topic '{name}'");
-                return Err(Error::new(Kind::Refused, why));
+                let message = format!("a broker's response lacks the settings of topic '{name}'");
+                return Err(Error::new(Kind::Refused, message));
             }
         }
     }
@@ -305,18 +323,20 @@ impl Compared {
         }
     }
 
-    /// The difference in one key of the alignment. `refusal` is the new primary's answer to it.
+    /// Returns the difference for one key of the alignment. `refusal` is the error with which the
+    /// new primary failed to validate the change.
     fn difference(
         &self,
         key: &str,
         direction: SwitchDirection,
         refusal: Option<&ClientError>,
     ) -> Difference {
-        let wanted = &self.old_primary[key];
-        let present = &self.new_primary.values[key];
-        let (values, old_side, new_side) = match direction {
-            SwitchDirection::ToDestination => ([wanted, present], "source", "destination"),
-            SwitchDirection::ToSource => ([present, wanted], "destination", "source"),
+        let desired = &self.old_primary[key];
+        let current = &self.new_primary.values[key];
+        let (old_side, new_side) = direction.side_names();
+        let (at_source, at_destination) = match direction {
+            SwitchDirection::ToDestination => (desired, current),
+            SwitchDirection::ToSource => (current, desired),
         };
         let stored = self
             .new_primary
@@ -324,9 +344,9 @@ impl Compared {
             .as_ref()
             .and_then(|stored| stored.get(key));
         let is_overridden = stored.is_some_and(|stored| stored.is_overridden);
-        let keeps_less = rules::keeps_less(key, wanted, present);
+        let keeps_less = rules::keeps_less(key, desired, current);
         let mut severity = Severity::Pending;
-        let mut remedy = format!("A planned switch sets '{wanted}' at the {new_side}.");
+        let mut remedy = format!("A planned switch sets '{desired}' at the {new_side}.");
         if let Some(error) = refusal {
             severity = Severity::Blocking;
             remedy = format!(
@@ -336,9 +356,9 @@ impl Compared {
         } else if keeps_less {
             remedy += &format!(
                 " That may delete records which only the {new_side} has. To keep them, first set \
-                 '{present}' at the {old_side}."
+                 '{current}' at the {old_side}."
             );
-            // An operator has asked for these records, so only an operator gives them up.
+            // An operator chose to retain these records, so only an operator may give them up.
             if is_overridden {
                 severity = Severity::Blocking;
             }
@@ -347,12 +367,13 @@ impl Compared {
         if direction == SwitchDirection::ToDestination && (keeps_less || is_overridden) {
             remedy += &format!(" {FAILOVER_KEEPS_MORE}");
         }
-        unequal(&self.name, key, values, severity).with_remedy(remedy)
+        unequal(&self.name, key, at_source, at_destination, severity).with_remedy(remedy)
     }
 }
 
-/// The topics of a corelog source that the fence changes to `durability=disk`.
-async fn weak_durabilities(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> {
+/// Returns a difference for each topic of a corelog source that the fence changes to
+/// `durability=disk`.
+async fn weak_durabilities/*>durability_differences*/(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> {
     let is_fenced = scope
         .switch
         .is_some_and(|flags| flags.reverse || !flags.no_fence);
@@ -369,7 +390,7 @@ async fn weak_durabilities(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> 
     weak.retain(|_, durability| durability != "disk");
     // Below feature level 7, the controller may run a version that refuses to fence such a topic.
     let may_refuse = !weak.is_empty() && source.pair_patterns().await.map_err(failed)?.is_none();
-    let found = weak.into_iter().map(|(name, durability)| {
+    let differences = weak.into_iter().map(|(name, durability)| {
         let (severity, remedy) = if may_refuse {
             let command = format!("corelog topic alter {name} --set durability=disk");
             (Severity::Fatal, format!("Run '{command}' at the source."))
@@ -382,18 +403,20 @@ async fn weak_durabilities(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> 
         unequal(
             &name,
             "durability",
-            [&durability, &"disk".to_owned()],
+            &durability, "disk",
             severity,
         )
         .with_remedy(remedy)
     });
-    Ok(found.collect())
+    Ok(differences.collect())
 }
 
-fn unequal(
+/// Returns the difference for a setting whose values differ between the clusters.
+fn unequal/*>value_difference*/(
     topic: &str,
     key: &str,
-    [at_source, at_destination]: [&String; 2],
+    at_source: &str,
+    at_destination: &str,
     severity: Severity,
 ) -> Difference {
     let message = format!(
@@ -403,7 +426,9 @@ fn unequal(
     Difference::new(DifferenceKind::Settings, severity, message).with_topic(topic)
 }
 
-fn kept_safeguard(topic: &str, key: &str, kept: &str) -> Difference {
+/// Returns the warning for a promoted topic that still has the value `kept` from its time as a
+/// standby.
+fn kept_safeguard/*>safeguard_warning*/(topic: &str, key: &str, kept: &str) -> Difference {
     let message = format!(
         "{key} of topic '{topic}' is still '{kept}' from its time as a standby, and a failback \
          doesn't carry that value over"
@@ -414,7 +439,8 @@ fn kept_safeguard(topic: &str, key: &str, kept: &str) -> Difference {
         .with_remedy(remedy)
 }
 
-fn unreadable(topic: &str, side: &str, error: &ClientError) -> Difference {
+/// Returns the blocking difference for a topic whose settings could not be read.
+fn unreadable/*>unreadable_difference*/(topic: &str, side: &str, error: &ClientError) -> Difference {
     let message = format!("the settings of topic '{topic}' at the {side} are not known: {error}");
     Difference::new(DifferenceKind::Settings, Severity::Blocking, message)
         .with_topic(topic)

@@ -12,45 +12,49 @@ use crate::difference::SwitchDirection;
 use crate::record::Record;
 use crate::{Difference, DifferenceKind, Error, Selection, Severity};
 
-/// The metadata names so many topics per pattern. A switch names all.
-const FINDINGS_MAX: usize = 20;
+/// The maximum number of unmirrored topics that the metadata stores per pattern. A switch reports
+/// all of them.
+const FINDINGS_MAX/*>FINDINGS_PER_PATTERN_MAX*/: usize = 20;
 
-/// The topics for which `run` found no mirror, and the settings that differ from the source's.
+/// Returns the differences that the destination's metadata shows: the topics for which `mirror run`
+/// found no mirror, and the settings that differ from the source's.
 pub(crate) async fn stored_differences(destination: &Client) -> Result<Vec<Difference>, Error> {
     let Some(patterns) = read_patterns(destination).await? else {
         return Ok(Vec::new());
     };
-    let mut found = stored_safeguards(destination).await?;
+    let mut differences = stored_safeguards(destination).await?;
     for finding in BTreeSet::from_iter(patterns.into_values().flatten()) {
         let difference =
             Difference::new(DifferenceKind::Topics, Severity::Blocking, finding.message);
-        found.push(
+        differences.push(
             difference
                 .with_topic(&finding.topic)
                 .with_remedy(finding.remedy),
         );
     }
-    Ok(found)
+    Ok(differences)
 }
 
 /// Stores the patterns of a mirror process, each with the topics that need an operator.
-/// `last_sent` belongs to that process: it doesn't repeat findings that it may not read back.
+///
+/// `last_sent` holds the stored and the desired patterns at this process's last write. It keeps the
+/// process from resending findings that it may not read back.
 pub(crate) async fn store_patterns(
     destination: &Client,
-    wanted: PairPatterns,
+    desired: PairPatterns,
     last_sent: &mut Option<[PairPatterns; 2]>,
 ) -> Result<(), Error> {
     let Some(stored) = read_patterns(destination).await? else {
         return Ok(());
     };
     let mut changes = Vec::new();
-    for (pattern, findings) in &wanted {
+    for (pattern, findings) in &desired {
         if stored.get(pattern) != Some(findings) {
             changes.push(PairChange::SetPattern(pattern.clone(), findings.clone()));
         }
     }
-    let is_complete = wanted.keys().all(|pattern| stored.contains_key(pattern));
-    let state = Some([stored, wanted]);
+    let is_complete = desired.keys().all(|pattern| stored.contains_key(pattern));
+    let state = Some([stored, desired]);
     if state != *last_sent || !is_complete {
         change_all(destination, &changes).await?;
         *last_sent = state;
@@ -58,9 +62,9 @@ pub(crate) async fn store_patterns(
     Ok(())
 }
 
-/// Removes the patterns and findings of these records' sources, unless records still go to or come
-/// from such a source. A running mirror process stores its own again.
-pub(crate) async fn forget_unused_sources(
+/// Removes the stored patterns and findings of these topics' source clusters, unless a topic is
+/// still mirrored from or to such a cluster. A running mirror process stores its own again.
+pub(crate) async fn forget_unused_sources/*>remove_unused_patterns*/(
     destination: &Client,
     records: &[Record],
 ) -> Result<(), Error> {
@@ -81,22 +85,24 @@ pub(crate) async fn forget_unused_sources(
     change_all(destination, &changes).await
 }
 
-/// None if the cluster stores none.
+/// Reads the stored patterns with their findings. Returns `None` if the cluster can't store any.
 pub(super) async fn read_patterns(destination: &Client) -> Result<Option<PairPatterns>, Error> {
     let patterns = destination.pair_patterns().await;
     patterns.map_err(|error| Error::of(error, "read the patterns at the destination"))
 }
 
-pub(super) async fn change_all(destination: &Client, changes: &[PairChange]) -> Result<(), Error> {
+/// Sends the changes to the destination, and returns the first error.
+pub(super) async fn change_all/*>apply_pair_changes*/(destination: &Client, changes: &[PairChange]) -> Result<(), Error> {
     let outcomes = destination.change_pair(changes).await;
-    let outcome = outcomes.and_then(|each| each.into_iter().collect());
+    let outcome = outcomes.and_then(|results| results.into_iter().collect());
     outcome.map_err(|error| Error::of(error, "store the mirror's topics at the destination"))
 }
 
 impl Listings<'_> {
-    /// Each pattern with its topics that health warns of. A topic that is written at the
-    /// destination is among them only while other topics of the selection have a way back.
-    pub(crate) fn findings(
+    /// Returns each pattern with the unmirrored topics that `cluster health` should warn of. A
+    /// topic that is written at the destination is included only while other selected topics are
+    /// mirrored in reverse.
+    pub(crate) fn findings/*>findings_by_pattern*/(
         self,
         selection: &Selection,
         unpaired: &BTreeMap<String, Unpaired>,
@@ -105,32 +111,32 @@ impl Listings<'_> {
             source_cluster: self.source.metadata.cluster_id.clone().unwrap_or_default(),
             pattern: pattern.to_owned(),
         };
-        let has_way_back = (self.destination.mirrors.values())
+        let has_reversed_topic = (self.destination.mirrors.values())
             .any(|topic| topic.target.reverse && selection.matches(&topic.name));
-        let mut all =
-            PairPatterns::from_iter(selection.patterns().map(|one| (key(one), Vec::new())));
+        let mut by_pattern =
+            PairPatterns::from_iter(selection.patterns().map(|pattern| (key(pattern), Vec::new())));
         for (name, reason) in unpaired {
             let blocks = reason.blocks(SwitchDirection::ToDestination)
-                || (has_way_back && reason.blocks(SwitchDirection::ToSource));
+                || (has_reversed_topic && reason.blocks(SwitchDirection::ToSource));
             if blocks
                 && !matches!(reason, Unpaired::New)
                 && let Some(pattern) = selection.first_match(name)
             {
                 let difference = reason.to_difference(name, Severity::Blocking);
-                all.entry(key(pattern)).or_default().push(UnmirroredTopic {
+                by_pattern.entry(key(pattern)).or_default().push(UnmirroredTopic {
                     topic: name.clone(),
                     message: difference.message,
                     remedy: difference.remedy,
                 });
             }
         }
-        for findings in all
+        for findings in by_pattern
             .values_mut()
             .filter(|findings| findings.len() > FINDINGS_MAX)
         {
             let more = findings.split_off(FINDINGS_MAX).len();
             findings[FINDINGS_MAX - 1].remedy += &format!(" The mirror's log names {more} more.");
         }
-        all
+        by_pattern
     }
 }

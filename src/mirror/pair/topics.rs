@@ -1,4 +1,4 @@
-//! The comparison of topics: those that a switch would leave behind.
+//! Finds the topics that a switch would leave behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,40 +10,40 @@ use crate::cluster::Cluster;
 use crate::difference::{Scope, SwitchDirection};
 use crate::{Difference, DifferenceKind, Error, Note, Selection, Severity, Sides, Step};
 
-/// The topics of both clusters, as they were just read.
-pub(super) struct Inventory {
+/// A snapshot of the topics and mirror targets of both clusters.
+pub(super) struct Inventory/*>TopicInventory*/ {
     source: Metadata,
     source_mirrors: BTreeMap<String, MirroredTopic>,
     destination: Metadata,
     destination_mirrors: BTreeMap<String, MirroredTopic>,
 }
 
-/// The selected topics without a mirror. A switch also warns of those that only the stored
-/// patterns select.
+/// Returns the differences for selected topics that have no mirror. A switch also warns of the
+/// topics that only the stored patterns select.
 pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> {
     let sides = scope.sides;
     let is_switch = scope.switch.is_some();
     if !is_switch && scope.direction == SwitchDirection::ToSource && scope.topics.is_empty() {
         return Ok(Vec::new());
     }
-    let mut found = Vec::new();
-    let mut of_pair = None;
+    let mut differences = Vec::new();
+    let mut pair_selection = None;
     if is_switch {
-        of_pair = stored_selection(sides).await?;
-        found.extend(of_pair.is_none().then(unknown_patterns));
+        pair_selection = stored_selection(sides).await?;
+        differences.extend(pair_selection.is_none().then(unknown_patterns));
     }
     let inventory = Inventory::read(sides).await?;
     if is_switch {
         for topic in inventory.destination_mirrors.values() {
-            found.extend(missed_by_plan(scope, topic));
+            differences.extend(missed_by_plan(scope, topic));
         }
     }
-    let is_known = |name: &str| {
-        scope.selection.matches(name) || of_pair.as_ref().is_some_and(|all| all.matches(name))
+    let is_compared = |name: &str| {
+        scope.selection.matches(name) || pair_selection.as_ref().is_some_and(|stored| stored.matches(name))
     };
     for (name, reason) in inventory
         .listings()
-        .unpaired(&sides.destination, is_known)
+        .unpaired(&sides.destination, is_compared)
         .await?
     {
         let is_selected = scope.selection.matches(&name);
@@ -52,16 +52,17 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
         let is_reported = scope.direction == SwitchDirection::ToDestination
             && !matches!(reason, Unpaired::Excluded);
         if is_selected && blocks {
-            found.push(reason.to_difference(&name, Severity::Blocking));
+            differences.push(reason.to_difference(&name, Severity::Blocking));
         } else if blocks || (is_selected && (is_switch || is_reported)) {
-            found.push(reason.to_difference(&name, Severity::Warning));
+            differences.push(reason.to_difference(&name, Severity::Warning));
         }
     }
-    Ok(found)
+    Ok(differences)
 }
 
-/// The topics that hold the state of these groups, and that would not move with them.
-pub(crate) async fn of_groups(
+/// Returns the differences for the Kafka Streams topics that hold the state of these groups, and
+/// that would not move with them.
+pub(crate) async fn of_groups/*>group_topic_differences*/(
     scope: &Scope<'_>,
     groups: &[&str],
 ) -> Result<Vec<Difference>, Error> {
@@ -89,7 +90,7 @@ pub(crate) async fn of_groups(
     let names = Vec::from_iter(owned.iter().map(|(name, _)| *name));
     let mut stored = (destination.pair_topics(&names).await)
         .map_err(|error| Error::of(error, "read the destination's excluded topics"))?;
-    let found = owned.into_iter().filter_map(|(name, group)| {
+    let differences = owned.into_iter().filter_map(|(name, group)| {
         let exclusion = stored
             .remove(name)
             .and_then(|stored| stored.ok()?.exclusion);
@@ -103,23 +104,25 @@ pub(crate) async fn of_groups(
                 .with_remedy(remedy),
         )
     });
-    Ok(found.collect())
+    Ok(differences.collect())
 }
 
-/// Whether the name is that of an internal topic of the Kafka Streams application with this id.
-pub(crate) fn belongs_to(topic: &str, group: &str) -> bool {
+/// Returns whether `topic` is named like an internal topic of the Kafka Streams application whose
+/// id is `group`.
+pub(crate) fn belongs_to/*>is_streams_topic_of*/(topic: &str, group: &str) -> bool {
     let Some(rest) = topic
         .strip_prefix(group)
         .filter(|rest| rest.starts_with('-'))
     else {
         return false;
     };
-    let is_of_foreign_key_join =
+    let is_foreign_key_join =
         rest.ends_with("-topic") && rest.to_ascii_lowercase().contains("-subscription-");
-    rest.ends_with("-changelog") || rest.ends_with("-repartition") || is_of_foreign_key_join
+    rest.ends_with("-changelog") || rest.ends_with("-repartition") || is_foreign_key_join
 }
 
-/// The difference for a selected topic that got its present role only after the switch's plan.
+/// Returns a difference if the topic is selected, but got its current role only after the switch
+/// was planned.
 fn missed_by_plan(scope: &Scope<'_>, topic: &MirroredTopic) -> Option<Difference> {
     let name = &topic.name;
     let old_role = match scope.direction {
@@ -129,7 +132,7 @@ fn missed_by_plan(scope: &Scope<'_>, topic: &MirroredTopic) -> Option<Difference
     let is_missed = topic.target.role == old_role
 && scope.topics.binary_search_by(|planned| planned.name.cmp(name)).is_err()
 && scope.selection.matches(name)
-// The topics of an interrupted switch join the scope behind the fence.
+// The topics of an interrupted switch join the scope only after fencing.
 && Note::of(&topic.target).is_ok_and(|note| note.step == Step::None);
     is_missed.then(|| {
         let message =
@@ -140,14 +143,15 @@ fn missed_by_plan(scope: &Scope<'_>, topic: &MirroredTopic) -> Option<Difference
     })
 }
 
-/// The group with the longest id to which the topic belongs.
-fn owner<'a>(topic: &'a str, groups: &BTreeSet<&str>) -> Option<&'a str> {
+/// Returns the group of which this is an internal Kafka Streams topic. The longest id wins.
+fn owner/*>owning_group*/<'a>(topic: &'a str, groups: &BTreeSet<&str>) -> Option<&'a str> {
     let mut prefixes = topic.rmatch_indices('-').map(|(end, _)| &topic[..end]);
     prefixes.find(|prefix| groups.contains(prefix) && belongs_to(topic, prefix))
 }
 
-/// The severity, state and remedy of a group's topic that the scope lacks. None if it has moved.
-fn judge_owned(
+/// Returns the severity, description and remedy for a group's internal topic that is outside the
+/// scope. Returns `None` if that is no problem, for example because the topic has moved.
+fn judge_owned/*>assess_group_topic*/(
     scope: &Scope<'_>,
     record: Option<&MirroredTopic>,
     exclusion: Option<Exclusion>,
@@ -180,18 +184,20 @@ fn judge_owned(
     }
 }
 
-/// The patterns of all mirror processes of this pair. None if none is stored.
+/// Reads the stored patterns of all mirror processes of this pair. Returns `None` if there are
+/// none.
 async fn stored_selection(sides: &Sides) -> Result<Option<Selection>, Error> {
     let stored = super::stored::read_patterns(&sides.destination).await?;
-    let of_pair = (stored.unwrap_or_default().into_keys())
+    let for_source = (stored.unwrap_or_default().into_keys())
         .filter(|stored| stored.source_cluster == sides.source_cluster);
-    let patterns = Vec::from_iter(of_pair.map(|stored| stored.pattern));
+    let patterns = Vec::from_iter(for_source.map(|stored| stored.pattern));
     Ok(Selection::parse(&patterns)
         .ok()
         .filter(|_| !patterns.is_empty()))
 }
 
-fn unknown_patterns() -> Difference {
+/// Returns the warning that the destination stores no patterns for this pair.
+fn unknown_patterns/*>unknown_patterns_warning*/() -> Difference {
     let message = "the mirror's patterns are not known, so only the named topics were compared";
     Difference::new(DifferenceKind::Topics, Severity::Warning, message).with_remedy(
         "This version's 'corelog mirror run' stores them once the destination has feature level 7.",
@@ -199,6 +205,7 @@ fn unknown_patterns() -> Difference {
 }
 
 impl Inventory {
+    /// Lists all topics of both clusters, and then their mirror targets.
     pub(super) async fn read(sides: &Sides) -> Result<Self, Error> {
         // A broker that is cut off from its controller lacks the newest topics.
         let source = (sides.source.metadata_from_all(TopicFilter::All).await)
@@ -217,6 +224,7 @@ impl Inventory {
         })
     }
 
+    /// Returns a borrowed view of the inventory.
     pub(super) fn listings(&self) -> Listings<'_> {
         Listings {
             source: Listing {

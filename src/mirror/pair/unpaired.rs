@@ -10,7 +10,7 @@ use crate::{Difference, DifferenceKind, Error, Note, Severity};
 
 /// The topics of one cluster.
 #[derive(Clone, Copy)]
-pub(crate) struct Listing<'a> {
+pub(crate) struct Listing/*>TopicListing*/<'a> {
     pub metadata: &'a Metadata,
     /// The topics with a role, by name. They were listed after `metadata`.
     pub mirrors: &'a BTreeMap<String, MirroredTopic>,
@@ -18,35 +18,41 @@ pub(crate) struct Listing<'a> {
 
 /// The topics of both clusters.
 #[derive(Clone, Copy)]
-pub(crate) struct Listings<'a> {
+pub(crate) struct Listings/*>TopicListings*/<'a> {
     pub source: Listing<'a>,
     pub destination: Listing<'a>,
 }
 
 /// The reason why a topic has no mirror.
 #[derive(Clone, Debug)]
-pub(crate) enum Unpaired {
-    /// Only the source has it, and the mirror process will create its mirror.
+pub(crate) enum Unpaired/*>UnpairedReason*/ {
+    /// Only the source has the topic, and the mirror process will create its mirror.
     New,
-    /// A cluster has refused a request that the new mirror needs. The text says which.
+    /// A cluster has refused a request that the new mirror needs. The message names the request.
     Refused(String),
+    /// The source reports no topic id (KIP-516).
     NoTopicId,
+    /// The destination has an ordinary topic of the same name.
     NameTaken,
+    /// The destination's topic of the same name belongs to another source.
     OtherSource,
-    /// It mirrors this very topic, but the source had another cluster id then.
+    /// The destination has a mirror of this topic, but the source's cluster id has since changed.
     SourceRecovered,
+    /// The mirror was deleted at the destination.
     MirrorDeleted,
+    /// The topic was promoted and then deleted at the destination. The source still has it.
     PromotedDeleted,
-    /// It was promoted and deleted, and the destination has a new topic of that name.
+    /// The topic was promoted and deleted, and the destination has a new topic of that name.
     PromotedRecreated,
     OnlyAtDestination,
+    /// An operator has excluded the topic with `mirror exclude`.
     Excluded,
 }
 
 impl Listings<'_> {
-    /// The selected topics without a mirror, by name. The exclusions are read after the listings,
-    /// so a topic that these lack because it was deleted never counts as new.
-    pub(crate) async fn unpaired(
+    /// Returns the selected topics that have no mirror, each with the reason. The exclusions are
+    /// read after the listings, so a topic whose mirror was just deleted never counts as new.
+    pub(crate) async fn unpaired/*>find_unpaired*/(
         self,
         destination: &Client,
         is_selected: impl Fn(&str) -> bool,
@@ -70,55 +76,58 @@ impl Listings<'_> {
         Ok(reasons.collect())
     }
 
-    /// Whether the topic belongs to this pair, or to one of which the source is no part.
+    /// Returns whether the topic belongs to this pair, or to a pair without this source.
     fn is_paired(self, name: &str) -> bool {
         let source_cluster = self.source.metadata.cluster_id.as_deref();
-        if let Some(ours) = self.destination.mirrors.get(name) {
+        if let Some(at_destination) = self.destination.mirrors.get(name) {
             return !self.source.metadata.topics.contains_key(name)
-                || Note::of(&ours.target)
+                || Note::of(&at_destination.target)
                     .is_ok_and(|note| Some(note.source_cluster.as_str()) == source_cluster);
         }
         // Another process may mirror it in the opposite direction.
-        let ours = self.destination.metadata.topics.get(name);
-        let theirs = self.source.mirrors.get(name);
-        ours.zip(theirs)
-            .is_some_and(|(ours, theirs)| theirs.target.source == ours.id)
+        let at_destination = self.destination.metadata.topics.get(name);
+        let at_source = self.source.mirrors.get(name);
+        at_destination.zip(at_source)
+            .is_some_and(|(at_destination, at_source)| at_source.target.source == at_destination.id)
     }
 
-    fn reason(self, name: &str, exclusion: Result<Option<Exclusion>, ClientError>) -> Unpaired {
+    /// Determines why a topic has no mirror, given the exclusion that the destination stores for
+    /// it.
+    fn reason/*>unpaired_reason*/(self, name: &str, exclusion: Result<Option<Exclusion>, ClientError>) -> Unpaired {
         if matches!(exclusion, Ok(Some(Exclusion::Requested))) {
             return Unpaired::Excluded;
         }
-        let Some(theirs) = self.source.metadata.topics.get(name) else {
+        let Some(at_source) = self.source.metadata.topics.get(name) else {
             return Unpaired::OnlyAtDestination;
         };
         match self.destination.mirrors.get(name) {
-            Some(ours) if ours.target.source == theirs.id => return Unpaired::SourceRecovered,
+            Some(at_destination) if at_destination.target.source == at_source.id => return Unpaired::SourceRecovered,
             Some(_) => return Unpaired::OtherSource,
             None => {}
         }
         let is_taken = self.destination.metadata.topics.contains_key(name);
         match exclusion {
-            Ok(Some(Exclusion::PromotedDeleted(id))) if id == theirs.id && is_taken => {
+            Ok(Some(Exclusion::PromotedDeleted(id))) if id == at_source.id && is_taken => {
                 Unpaired::PromotedRecreated
             }
             _ if is_taken => Unpaired::NameTaken,
-            Ok(Some(Exclusion::PromotedDeleted(id))) if id == theirs.id => {
+            Ok(Some(Exclusion::PromotedDeleted(id))) if id == at_source.id => {
                 Unpaired::PromotedDeleted
             }
-            Ok(Some(Exclusion::MirrorDeleted(id))) if id == theirs.id => Unpaired::MirrorDeleted,
+            Ok(Some(Exclusion::MirrorDeleted(id))) if id == at_source.id => Unpaired::MirrorDeleted,
             Err(error) => Unpaired::Refused(format!(
                 "at the destination: {error}. The mirror's user needs Create, Alter, \
                  AlterConfigs, Read and Write on the topic"
             )),
-            Ok(_) if theirs.id == TopicId::ZERO && theirs.error.is_none() => Unpaired::NoTopicId,
+            Ok(_) if at_source.id == TopicId::ZERO && at_source.error.is_none() => Unpaired::NoTopicId,
             Ok(_) => Unpaired::New,
         }
     }
 }
 
 impl Unpaired {
-    /// Whether clients that move in this direction would miss records, or find old ones again.
+    /// Returns whether clients that move in this direction would miss records, or see old ones
+    /// again.
     pub(crate) fn blocks(&self, direction: SwitchDirection) -> bool {
         match self {
             Self::NameTaken | Self::OtherSource | Self::SourceRecovered => true,
@@ -132,6 +141,7 @@ impl Unpaired {
         }
     }
 
+    /// Returns the difference that reports this reason for the topic `name`.
     pub(crate) fn to_difference(&self, name: &str, severity: Severity) -> Difference {
         let message = format!("topic '{name}' is not mirrored: {}", self.cause());
         let mut remedy = self.remedy(name);
@@ -143,10 +153,11 @@ impl Unpaired {
             .with_remedy(remedy)
     }
 
+    /// Describes the reason for an operator.
     fn cause(&self) -> &str {
         match self {
             Self::New => "only the source has it",
-            Self::Refused(why) => why,
+            Self::Refused(message) => message,
             Self::NoTopicId => "the source gives it no topic id",
             Self::NameTaken => "the destination has an ordinary topic of that name",
             Self::OtherSource => "the destination's topic of that name belongs to another source",
@@ -163,6 +174,7 @@ impl Unpaired {
         }
     }
 
+    /// Returns advice on how to get the topic `name` mirrored.
     fn remedy(&self, name: &str) -> String {
         let include = format!("'corelog mirror include {name}'");
         match self {

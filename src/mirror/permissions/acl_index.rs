@@ -7,10 +7,12 @@ use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
 /// The principal that stands for all users.
 pub(crate) const EVERYONE: &str = "User:*";
 
-/// The ACLs of one cluster. A lookup doesn't depend on the number of other resources.
+/// The ACLs of one cluster, indexed so that a lookup doesn't scan those of other resources.
 #[derive(Default)]
 pub(crate) struct AclIndex {
+    /// The ACLs by their resource name or prefix.
     by_name: BTreeMap<String, BTreeSet<Acl>>,
+    /// All principals that have an ACL.
     principals: BTreeSet<String>,
 }
 
@@ -18,7 +20,7 @@ pub(crate) struct AclIndex {
 pub(crate) struct ResourceAcls<'a>(BTreeMap<&'a str, Vec<&'a Acl>>);
 
 impl AclIndex {
-    pub(crate) fn of(acls: impl IntoIterator<Item = Acl>) -> Self {
+    pub(crate) fn of/*>new*/(acls: impl IntoIterator<Item = Acl>) -> Self {
         let mut index = Self::default();
         for acl in acls {
             index.principals.insert(acl.principal.clone());
@@ -31,7 +33,8 @@ impl AclIndex {
         index
     }
 
-    pub(crate) fn on(&self, resource: AclResource, name: &str) -> ResourceAcls<'_> {
+    /// Returns the ACLs that cover a resource: by its name, by a prefix, or by the wildcard.
+    pub(crate) fn on/*>for_resource*/(&self, resource: AclResource, name: &str) -> ResourceAcls<'_> {
         let prefixes = name.char_indices().map(|(end, _)| &name[..end]);
         let named = prefixes
             .chain([name, "*"])
@@ -43,20 +46,21 @@ impl AclIndex {
         ResourceAcls(by_principal)
     }
 
-    /// The ACLs that cover every resource which the pattern of `acl` covers.
-    pub(super) fn on_pattern_of(&self, acl: &Acl) -> ResourceAcls<'_> {
+    /// Returns the ACLs that cover every resource which the pattern of `acl` covers.
+    pub(super) fn on_pattern_of/*>for_pattern_of*/(&self, acl: &Acl) -> ResourceAcls<'_> {
         match acl.pattern {
-            // No literal name ends with this character.
+            // No literal name ends with NUL, so only prefixes and the wildcard match.
             AclPattern::Prefixed => self.on(acl.resource, &format!("{}\0", acl.name)),
             _ => self.on(acl.resource, &acl.name),
         }
     }
 
-    pub(super) fn on_cluster(&self) -> ResourceAcls<'_> {
+    /// Returns the ACLs on the cluster resource.
+    pub(super) fn on_cluster/*>for_cluster*/(&self) -> ResourceAcls<'_> {
         self.on(AclResource::Cluster, Acl::CLUSTER)
     }
 
-    /// The ACLs that allow writing with a transactional id.
+    /// Returns the ACLs that allow Write on a transactional id.
     pub(super) fn transaction_grants(&self) -> impl Iterator<Item = &Acl> {
         self.by_name.values().flatten().filter(|acl| {
             acl.resource == AclResource::TransactionalId && grants(acl, AclOperation::Write)
@@ -69,13 +73,14 @@ impl AclIndex {
             .is_some_and(|named| named.contains(acl))
     }
 
+    /// Returns whether any ACL names this principal.
     pub(super) fn has_principal(&self, principal: &str) -> bool {
         self.principals.contains(principal)
     }
 }
 
 impl<'a> ResourceAcls<'a> {
-    /// The ACLs that allow this operation, also where a deny overrides them.
+    /// Returns the ACLs that allow this operation, even if a deny overrides them.
     pub(crate) fn grants(&self, operation: AclOperation) -> impl Iterator<Item = &'a Acl> {
         self.iter().filter(move |acl| grants(acl, operation))
     }
@@ -84,7 +89,7 @@ impl<'a> ResourceAcls<'a> {
         self.0.values().flatten().copied()
     }
 
-    /// Whether the principal of `client` may do the operation from the host of `client`.
+    /// Returns whether these ACLs authorize the operation for the principal and host of `client`.
     pub(super) fn allows(&self, client: &Acl, operation: AclOperation) -> bool {
         let principals = [client.principal.as_str(), EVERYONE].into_iter();
         let mut matching = principals
@@ -95,7 +100,8 @@ impl<'a> ResourceAcls<'a> {
             && !matching.any(|acl| denies(acl, operation))
     }
 
-    /// Whether no ACL covers the resource, so that `allow.everyone.if.no.acl.found` decides.
+    /// Returns whether no ACL covers the resource, so that `allow.everyone.if.no.acl.found`
+    /// decides.
     pub(super) fn is_empty(&self) -> bool {
         self.0.values().all(Vec::is_empty)
     }
@@ -107,6 +113,7 @@ impl<'a> ResourceAcls<'a> {
     }
 }
 
+/// Returns whether the ACL allows the operation, directly or by implication.
 fn grants(acl: &Acl, operation: AclOperation) -> bool {
     use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let is_implied = matches!(
@@ -116,6 +123,7 @@ fn grants(acl: &Acl, operation: AclOperation) -> bool {
     acl.permission == AclPermission::Allow && (acl.operation == operation || is_implied)
 }
 
+/// Returns whether the ACL denies the operation, directly or through `All`.
 pub(super) fn denies(acl: &Acl, operation: AclOperation) -> bool {
     acl.permission == AclPermission::Deny && [operation, AclOperation::All].contains(&acl.operation)
 }

@@ -14,24 +14,27 @@ use crate::difference::SwitchDirection;
 use crate::record::Record;
 use crate::{Difference, Severity};
 
-/// Kafka Streams needs Delete to purge its repartition topics.
-const COMPARED_ON_TOPICS: [AclOperation; 3] = [Read, Write, Delete];
+/// The operations on topics that applications need. Kafka Streams needs Delete to purge its
+/// repartition topics.
+const COMPARED_ON_TOPICS/*>COMPARED_TOPIC_OPERATIONS*/: [AclOperation; 3] = [Read, Write, Delete];
 
-/// The principals that ACLs allow to read or write the topics at the old primary, without the mirror.
+/// Returns the principals that ACLs allow to read or write the topics at the old primary, except
+/// for the mirror's own.
 pub(super) fn principals<'a>(snapshot: &'a PermissionSnapshot<'_>) -> BTreeSet<&'a str> {
-    let mut found = BTreeSet::new();
+    let mut principals = BTreeSet::new();
     let Some(acls) = snapshot.primaries().0.listed() else {
-        return found;
+        return principals;
     };
     for record in snapshot.moving() {
         let acls = acls.on(AclResource::Topic, record.name());
         let grants = acls.grants(Read).chain(acls.grants(Write));
-        found.extend(grants.map(|acl| acl.principal.as_str()));
+        principals.extend(grants.map(|acl| acl.principal.as_str()));
     }
-    found.retain(|principal| !is_mirror(snapshot, principal));
-    found
+    principals.retain(|principal| !is_mirror(snapshot, principal));
+    principals
 }
 
+/// Adds a finding for each permission that applications would lose or gain in the switch.
 pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) {
     let (old, new) = snapshot.primaries();
     let principals = principals(snapshot);
@@ -66,7 +69,8 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) 
     comparison.check_transactional_ids(findings);
 }
 
-fn is_mirror(snapshot: &PermissionSnapshot<'_>, principal: &str) -> bool {
+/// Returns whether this is the mirror's own principal in either cluster.
+fn is_mirror/*>is_mirror_principal*/(snapshot: &PermissionSnapshot<'_>, principal: &str) -> bool {
     snapshot.source.is_mirror(principal) || snapshot.destination.is_mirror(principal)
 }
 
@@ -75,13 +79,16 @@ struct AclComparison<'a> {
     snapshot: &'a PermissionSnapshot<'a>,
     old: &'a ClusterPermissions,
     new: &'a ClusterPermissions,
+    /// The old primary's ACLs. Empty if it has no authorizer.
     before: &'a AclIndex,
+    /// The new primary's ACLs.
     after: &'a AclIndex,
-    /// See [`principals`].
+    /// The principals of the applications that use the topics; see [`principals`].
     principals: BTreeSet<&'a str>,
 }
 
 impl AclComparison<'_> {
+    /// Adds findings for the permissions on one topic that differ between the primaries.
     fn check_topic(&self, record: &Record, findings: &mut Findings) {
         let topic = record.name();
         let mut before = self.before.on(AclResource::Topic, topic);
@@ -91,17 +98,18 @@ impl AclComparison<'_> {
         } else {
             &mut after
         };
+        // The fence's ACLs belong to the switch, so they are not a difference.
         for principal in &record.note.fence {
             at_source.remove(&denial(topic, principal));
         }
         for operation in COMPARED_ON_TOPICS {
             for grant in before.grants(operation) {
-                if self.is_lost(grant, operation, [&before, &after]) {
+                if self.is_lost(grant, operation, &before, &after) {
                     findings.add_for_topic(topic, self.loss(grant, operation, "the topic", &after));
                 }
             }
             for grant in after.grants(operation) {
-                if let Some(difference) = self.gain(grant, operation, [&before, &after]) {
+                if let Some(difference) = self.gain(grant, operation, &before, &after) {
                     findings.add_for_topic(topic, difference);
                 }
             }
@@ -119,46 +127,49 @@ impl AclComparison<'_> {
                 }
             }
         }
-        if let Some(difference) = self.ungoverned("the topic", [&before, &after]) {
+        if let Some(difference) = self.ungoverned("the topic", &before, &after) {
             findings.add_for_topic(topic, difference);
         }
     }
 
+    /// Adds findings for the applications that would lose Read on a group.
     fn check_group(&self, group: &str, findings: &mut Findings) {
         let before = self.before.on(AclResource::Group, group);
         let after = self.after.on(AclResource::Group, group);
-        let what = format!("group '{group}'");
+        let resource = format!("group '{group}'");
         for grant in before.grants(Read) {
-            if self.is_lost(grant, Read, [&before, &after]) {
-                findings.add(self.loss(grant, Read, &what, &after).with_group(group));
+            if self.is_lost(grant, Read, &before, &after) {
+                findings.add(self.loss(grant, Read, &resource, &after).with_group(group));
             }
         }
-        if let Some(difference) = self.ungoverned(&what, [&before, &after]) {
+        if let Some(difference) = self.ungoverned(&resource, &before, &after) {
             findings.add(difference.with_group(group));
         }
     }
 
+    /// Adds findings for the applications that would lose Write on their transactional ids.
     fn check_transactional_ids(&self, findings: &mut Findings) {
         for grant in self.before.transaction_grants() {
             let before = self.before.on_pattern_of(grant);
             let after = self.after.on_pattern_of(grant);
-            if self.is_lost(grant, Write, [&before, &after]) {
-                let what = format!(
+            if self.is_lost(grant, Write, &before, &after) {
+                let resource = format!(
                     "the {} transactional id '{}'",
                     grant.pattern.name(),
                     grant.name
                 );
-                findings.add(self.loss(grant, Write, &what, &after));
+                findings.add(self.loss(grant, Write, &resource, &after));
             }
         }
     }
 
-    /// Whether `grant` allows an application of these topics something that the new primary doesn't.
+    /// Returns whether `grant` allows an application of these topics an operation that the new
+    /// primary doesn't.
     fn is_lost(
         &self,
         grant: &Acl,
         operation: AclOperation,
-        [before, after]: [&ResourceAcls<'_>; 2],
+        before: &ResourceAcls<'_>, after: &ResourceAcls<'_>,
     ) -> bool {
         let principal = grant.principal.as_str();
         let uses_topics = self.principals.contains(principal)
@@ -172,11 +183,11 @@ impl AclComparison<'_> {
 
     /// Describes a permission that only the new primary grants, perhaps because the old primary
     /// revoked it while the mirror process was down.
-    fn gain(
+    fn gain/*>gained_permission*/(
         &self,
         grant: &Acl,
         operation: AclOperation,
-        [before, after]: [&ResourceAcls<'_>; 2],
+        before: &ResourceAcls<'_>, after: &ResourceAcls<'_>,
     ) -> Option<Difference> {
         let principal = &grant.principal;
         // Kafka may allow everyone where no ACL is found. A deny has a finding of its own.
@@ -198,13 +209,13 @@ impl AclComparison<'_> {
         Some(finding(Severity::Warning, message).with_remedy(remedy))
     }
 
-    /// Describes a lost permission. It blocks only if the new primary knows the principal: an
-    /// application may have another name there.
-    fn loss(
+    /// Describes a lost permission. It blocks the switch only if the new primary has ACLs for the
+    /// principal, because an application may have another name there.
+    fn loss/*>lost_permission*/(
         &self,
         grant: &Acl,
         operation: AclOperation,
-        what: &str,
+        resource: &str,
         after: &ResourceAcls<'_>,
     ) -> Difference {
         let principal = &grant.principal;
@@ -218,7 +229,7 @@ impl AclComparison<'_> {
         };
         if !self.after.has_principal(principal) {
             let message =
-                format!("{principal} may use {what} at the {old}, but has no ACL at the {new}");
+                format!("{principal} may use {resource} at the {old}, but has no ACL at the {new}");
             return finding(Severity::Warning, message).with_remedy(remedy);
         }
         let may_allow_everyone = !self.new.is_corelog && after.is_empty();
@@ -228,21 +239,21 @@ impl AclComparison<'_> {
             Severity::Blocking
         };
         let message =
-            format!("{principal} has {operation:?} on {what} at the {old}, but not at the {new}");
+            format!("{principal} has {operation:?} on {resource} at the {old}, but not at the {new}");
         finding(severity, message).with_remedy(remedy)
     }
 
-    /// Finds a resource that applications may use without an ACL, and that none allows them after
-    /// the switch.
-    fn ungoverned(
+    /// Returns a warning if applications may have used a resource without an ACL, and no ACL allows
+    /// them to use it after the switch.
+    fn ungoverned/*>lost_default_access*/(
         &self,
-        what: &str,
-        [before, after]: [&ResourceAcls<'_>; 2],
+        resource: &str,
+        before: &ResourceAcls<'_>, after: &ResourceAcls<'_>,
     ) -> Option<Difference> {
-        let has_application = |all: &AclIndex, acls: &ResourceAcls<'_>| {
+        let has_application = |index: &AclIndex, acls: &ResourceAcls<'_>| {
             let mut grants = acls.grants(Read).chain(acls.grants(Write));
             grants
-                .any(|acl| !is_mirror(self.snapshot, &acl.principal) && !is_administrator(all, acl))
+                .any(|acl| !is_mirror(self.snapshot, &acl.principal) && !is_administrator(index, acl))
         };
         let may_allow_everyone = !self.old.is_corelog || self.old.listed().is_none();
         if !may_allow_everyone
@@ -252,7 +263,7 @@ impl AclComparison<'_> {
             return None;
         }
         let message = format!(
-            "no ACL allows an application to use {what}. The {} may allow everyone, but the {} enforces ACLs",
+            "no ACL allows an application to use {resource}. The {} may allow everyone, but the {} enforces ACLs",
             self.old.side, self.new.side
         );
         Some(finding(Severity::Warning, message).with_remedy(
@@ -261,7 +272,8 @@ impl AclComparison<'_> {
     }
 }
 
-/// Whether the principal of `acl` is an operator, a broker or a mirror, and so no application.
+/// Returns whether the principal of `acl` has Alter or ClusterAction on the cluster. It is then an
+/// operator, a broker or a mirror, and not an application.
 fn is_administrator(acls: &AclIndex, acl: &Acl) -> bool {
     let on_cluster = acls.on_cluster();
     let mut grants = on_cluster

@@ -14,8 +14,8 @@ use crate::difference::Scope;
 use crate::record::Record;
 use crate::{Difference, Error, Severity, Step, back};
 
-/// The differences of permissions for these topics, and for the `groups` that read them. The
-/// number of requests doesn't depend on the number of topics.
+/// Compares the permissions for the scope's topics, and for the `groups` that read them. The number
+/// of requests doesn't depend on the number of topics.
 pub(crate) async fn differences(
     scope: &Scope<'_>,
     groups: &[&str],
@@ -43,31 +43,32 @@ pub(crate) async fn differences(
         direction: scope.direction,
         switch: scope.switch,
     };
-    let mut found = judge(&snapshot);
+    let mut differences = judge(&snapshot);
     let is_before_fence = snapshot
         .records
         .iter()
         .any(|record| record.note.step == Step::None);
     if snapshot.switch.is_none() || !is_before_fence {
-        return Ok(found);
+        return Ok(differences);
     }
-    found.extend(missing_users(scope, &snapshot).await?);
-    let is_refused = found.iter().any(|found| found.severity == Severity::Fatal);
+    differences.extend(missing_users(scope, &snapshot).await?);
+    let is_refused = differences.iter().any(|difference| difference.severity == Severity::Fatal);
     if snapshot.promotion().is_some_and(|flags| flags.reverse) && !is_refused {
         // Only a trial shows which ACL this version of Kafka needs for markers.
         match back::check(sides, topics[0]).await {
             Ok(()) => {}
             Err(error) if error.is_retriable() => return Err(error),
-            Err(error) => found.push(
+            Err(error) => differences.push(
                 finding(Severity::Fatal, error.to_string())
                     .with_remedy("Change that at the source, or leave out --reverse."),
             ),
         }
     }
-    Ok(found)
+    Ok(differences)
 }
 
-pub(super) fn judge(snapshot: &PermissionSnapshot<'_>) -> Vec<Difference> {
+/// Applies all permission rules to a snapshot, without I/O.
+pub(super) fn judge/*>evaluate*/(snapshot: &PermissionSnapshot<'_>) -> Vec<Difference> {
     let mut findings = Findings::default();
     for cluster in [&snapshot.source, &snapshot.destination] {
         if let AclListing::Refused(error) = &cluster.acls {
@@ -85,7 +86,9 @@ pub(super) fn judge(snapshot: &PermissionSnapshot<'_>) -> Vec<Difference> {
     findings.into_differences()
 }
 
-async fn read(cluster: Cluster<'_>, topics: &[&str]) -> Result<ClusterPermissions, Error> {
+/// Reads a cluster's ACLs, and the login's authorized operations on the cluster and on `topics`.
+/// The result has `is_corelog` set, which the caller corrects for the source.
+async fn read/*>read_permissions*/(cluster: Cluster<'_>, topics: &[&str]) -> Result<ClusterPermissions, Error> {
     let acls = match cluster.client.acls().await {
         Ok(acls) => AclListing::Listed(AclIndex::of(acls)),
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
@@ -108,8 +111,8 @@ async fn read(cluster: Cluster<'_>, topics: &[&str]) -> Result<ClusterPermission
     })
 }
 
-/// The applications that have a SCRAM password only at the old primary. `mirror run` reports all
-/// such users by itself.
+/// Returns a warning for each application that has a SCRAM password only at the old primary.
+/// `mirror run` reports all such users separately.
 async fn missing_users(
     scope: &Scope<'_>,
     snapshot: &PermissionSnapshot<'_>,

@@ -1,4 +1,4 @@
-//! The ACLs that fence a topic in Kafka: whom they deny, and whether they still stand.
+//! The ACLs that fence a topic in Kafka: which principals they deny, and whether they still hold.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use super::snapshot::{AclListing, ClusterPermissions, PermissionSnapshot};
 use crate::record::Record;
 use crate::{Difference, Severity, Step};
 
-/// One ACL of a fence.
-pub(crate) fn denial(topic: &str, principal: &str) -> Acl {
+/// Returns the ACL that denies `principal` Write on `topic`, from any host.
+pub(crate) fn denial/*>fence_acl*/(topic: &str, principal: &str) -> Acl {
     Acl {
         principal: principal.to_owned(),
         permission: AclPermission::Deny,
@@ -26,12 +26,13 @@ pub(crate) fn denial(topic: &str, principal: &str) -> Acl {
     }
 }
 
-/// The principals of the fence: those on record, and each other writer but `own`. A denial that
-/// exists and is not on record is somebody else's, so it is left out and never removed.
+/// Returns the principals that a topic's fence must deny: those in its note, and every other writer
+/// except the mirror. An existing deny that the note lacks was created by somebody else, so it is
+/// left out and never removed.
 ///
-/// None if no ACL can fence the topic.
-pub(crate) fn fence_of(record: &Record, acls: &AclIndex, own: Option<&str>) -> Option<Vec<String>> {
-    let is_other = |principal: &&String| Some(principal.as_str()) != own;
+/// Returns `None` if no ACL can fence the topic.
+pub(crate) fn fence_of/*>principals_to_fence*/(record: &Record, acls: &AclIndex, mirror_principal: Option<&str>) -> Option<Vec<String>> {
+    let is_other = |principal: &&String| Some(principal.as_str()) != mirror_principal;
     let is_denied = |principal: &&String| acls.contains(&denial(record.name(), principal));
     let on_topic = acls.on(AclResource::Topic, record.name());
     let writers = on_topic.grants(Write).map(|acl| &acl.principal);
@@ -40,22 +41,25 @@ pub(crate) fn fence_of(record: &Record, acls: &AclIndex, own: Option<&str>) -> O
         return None;
     }
     fence.retain(|principal| !is_denied(principal));
-    // An earlier fence may have denied the mirror. Once that ACL is deleted, it stays away.
+    // An earlier fence may have denied the mirror. Once that ACL is deleted, don't recreate it.
     let recorded = record.note.fence.iter();
     fence.extend(recorded.filter(|principal| is_other(principal) || is_denied(principal)));
     Some(fence.into_iter().cloned().collect())
 }
 
-/// The refusal for a topic that no ACL can fence.
-pub(crate) fn unfenceable(topic: &str) -> Difference {
+/// Returns the fatal difference for a topic that no ACL can fence.
+pub(crate) fn unfenceable/*>unfenceable_topic*/(topic: &str) -> Difference {
     with_topics(no_writers(), &[topic.to_owned()])
 }
 
-fn no_writers() -> Difference {
+/// Returns the difference of [`unfenceable`], without a topic name.
+fn no_writers/*>no_writers_to_fence*/() -> Difference {
     let message = "no ACL of the source allows another principal to write, so no ACL can fence it";
     finding(Severity::Fatal, message).with_remedy("Stop its producers, and add --no-fence.")
 }
 
+/// Adds findings for the ACL fences at a Kafka source that can't be set, would deny the mirror, or
+/// no longer hold.
 pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) {
     let source = &snapshot.source;
     let no_acls = AclIndex::default();
@@ -75,7 +79,7 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) 
         .filter(|record| record.note.step == Step::None)
     {
         let is_promoted = record.role() != Role::Mirror;
-        let found = match fencing {
+        let problem = match fencing {
             Some(flags) if !is_promoted || (flags.reverse && !record.is_reversed()) => {
                 let severity = if flags.reverse && is_restricted {
                     Severity::Blocking
@@ -91,15 +95,16 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) 
             _ if is_promoted && record.note.has_fence => gap(record, source, acls),
             _ => None,
         };
-        if let Some(difference) = found {
+        if let Some(difference) = problem {
             findings.add_for_topic(record.name(), difference);
         }
     }
 }
 
-/// Finds that the fence would deny the mirror itself. No request reports a login's principal, so
-/// this looks for a fenced principal whose ACLs give exactly the operations that the login has.
-fn denies_mirror(
+/// Returns a difference if the fence would deny the mirror itself. No request reports a login's
+/// principal, so this looks for a fenced principal whose ACLs give exactly the login's operations.
+/// `is_suspect` selects the ACLs that could be the mirror's.
+fn denies_mirror/*>check_fence_spares_mirror*/(
     topic: &str,
     source: &ClusterPermissions,
     is_suspect: impl Fn(&Acl) -> bool,
@@ -145,8 +150,8 @@ fn denies_mirror(
     Some(finding(severity, message).with_remedy(remedy))
 }
 
-/// Finds the principals that may write to the source of a promoted topic in spite of its fence.
-fn gap(record: &Record, source: &ClusterPermissions, acls: &AclIndex) -> Option<Difference> {
+/// Returns a warning if producers may write to the source of a promoted topic despite its fence.
+fn gap/*>check_fence_holds*/(record: &Record, source: &ClusterPermissions, acls: &AclIndex) -> Option<Difference> {
     let topic = record.name();
     let acls = acls.on(AclResource::Topic, topic);
     // A writer that the fence never denied may be the mirror, unless the mirror's name is known.

@@ -1,27 +1,28 @@
-//! Joins equal findings about many topics, because one ACL may cover thousands.
+//! Merges identical findings about many topics, because one ACL may cover thousands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Difference, DifferenceKind, Severity};
 
-/// A message names so many topics, and counts the others.
+/// The maximum number of topics that a message names. It only counts the others.
 const NAMED_TOPICS_MAX: usize = 3;
 
 /// Differences of permissions, each with the topics that it concerns.
 #[derive(Default)]
-pub(super) struct Findings(BTreeMap<Difference, BTreeSet<String>>);
+pub(super) struct Findings/*>PermissionFindings*/(BTreeMap<Difference, BTreeSet<String>>);
 
-/// A difference of permissions.
-pub(super) fn finding(severity: Severity, message: impl Into<String>) -> Difference {
+/// Creates a difference of the kind `Permissions`.
+pub(super) fn finding/*>permission_difference*/(severity: Severity, message: impl Into<String>) -> Difference {
     Difference::new(DifferenceKind::Permissions, severity, message)
 }
 
 impl Findings {
+    /// Adds a difference that concerns no particular topic.
     pub(super) fn add(&mut self, difference: Difference) {
         self.0.entry(difference).or_default();
     }
 
-    /// Adds a difference whose message gets the names of its topics in front.
+    /// Adds a difference for one topic. It is merged with identical ones for other topics.
     pub(super) fn add_for_topic(&mut self, topic: &str, difference: Difference) {
         self.0
             .entry(difference)
@@ -29,13 +30,16 @@ impl Findings {
             .insert(topic.to_owned());
     }
 
+    /// Returns the merged differences. Each message starts with the names of its topics.
     pub(super) fn into_differences(self) -> Vec<Difference> {
-        let all = self.0.into_iter();
-        all.map(|(difference, topics)| with_topics(difference, &Vec::from_iter(topics)))
+        let entries = self.0.into_iter();
+        entries.map(|(difference, topics)| with_topics(difference, &Vec::from_iter(topics)))
             .collect()
     }
 }
 
+/// Prefixes the message with the names of the topics. A single topic also becomes the difference's
+/// `topic`.
 pub(super) fn with_topics(mut difference: Difference, topics: &[String]) -> Difference {
     let (named, others) = topics.split_at(topics.len().min(NAMED_TOPICS_MAX));
     let subject = match (named, others.len()) {

@@ -20,11 +20,13 @@ pub(super) const TOPIC_OPERATIONS: [AclOperation; 8] = [
 ];
 
 /// The operations that a broker allows this process on the cluster and on some topics.
-pub(crate) struct Login {
+pub(crate) struct Login/*>LoginPermissions*/ {
+    /// The authorized operations by resource type and name.
     pub(super) operations: BTreeMap<(AclResource, String), Vec<AclOperation>>,
 }
 
 impl Login {
+    /// Requests the login's authorized operations on the cluster and on `topics` (KIP-430).
     pub(crate) async fn read(cluster: Cluster<'_>, topics: &[&str]) -> Result<Self, Error> {
         match cluster.client.authorized_operations(topics).await {
             Ok(operations) => Ok(Self { operations }),
@@ -32,8 +34,9 @@ impl Login {
         }
     }
 
-    /// None if the resource doesn't exist, or the broker doesn't report its operations.
-    pub(crate) fn may(
+    /// Returns whether the login may perform an operation on a resource. Returns `None` if the
+    /// resource doesn't exist, or the broker doesn't report its operations.
+    pub(crate) fn may/*>is_authorized*/(
         &self,
         operation: AclOperation,
         resource: AclResource,
@@ -43,18 +46,20 @@ impl Login {
         Some(allowed.contains(&operation))
     }
 
+    /// Returns whether the operation on the cluster is known to be forbidden.
     pub(super) fn lacks_on_cluster(&self, operation: AclOperation) -> bool {
         self.may(operation, AclResource::Cluster, Acl::CLUSTER) == Some(false)
     }
 
-    /// Whether some operation is forbidden, which proves that this is no super user.
+    /// Returns whether some operation is forbidden, which proves that the login is not a super
+    /// user.
     pub(super) fn is_restricted(&self) -> bool {
         self.operations.iter().any(|((resource, _), allowed)| {
-            let all: &[AclOperation] = match resource {
+            let checked: &[AclOperation] = match resource {
                 AclResource::Topic => &TOPIC_OPERATIONS,
                 _ => &[AclOperation::Alter, AclOperation::ClusterAction],
             };
-            !all.iter().all(|operation| allowed.contains(operation))
+            !checked.iter().all(|operation| allowed.contains(operation))
         })
     }
 }

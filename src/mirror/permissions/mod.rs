@@ -1,4 +1,4 @@
-//! The comparison of permissions: those of the mirror, of the fence, and of applications.
+//! Compares permissions: those of the mirror, of the fence, and of applications.
 //!
 //! A broker reports what the mirror's own login may do, so that part is exact. For other principals
 //! there are only the ACLs, which show neither super users nor `allow.everyone.if.no.acl.found`.
@@ -10,7 +10,7 @@ mod comparison;
 mod fence_acls;
 mod findings;
 mod login;
-mod needs;
+mod needs/*>requirements*/;
 #[cfg(test)]
 pub(crate) mod permissions_test;
 mod snapshot;

@@ -1,4 +1,4 @@
-//! The permissions that the mirror itself needs for a switch, and for its way back.
+//! The permissions that the mirror itself needs for a switch, and for reverse mirroring.
 
 use corelog_client::Acl;
 use corelog_client::AclOperation::{
@@ -13,56 +13,77 @@ use super::snapshot::{ClusterPermissions, PermissionSnapshot};
 use crate::Severity::{self, Blocking, Fatal, Warning};
 use crate::difference::SwitchDirection;
 
-/// An operation on a type of resource, what needs it, and the severity if it is forbidden.
-type Need = (AclOperation, AclResource, &'static str, Severity);
+/// A permission that the mirror's login needs.
+#[derive(Clone, Copy)]
+struct Requirement {
+    operation: AclOperation,
+    resource: AclResource,
+    /// The activity that needs the permission, as messages name it.
+    purpose: &'static str,
+    /// The severity of the finding if the permission is missing.
+    severity: Severity,
+}
 
-const ROLES: &[Need] = &[(Alter, Cluster, "a change of roles", Fatal)];
-const FENCE: &[Need] = &[(Alter, Cluster, "the fence", Fatal)];
-const WAY_BACK_TO_KAFKA: &[Need] = &[
-    (Write, Topic, "the way back", Fatal),
-    (Read, Group, "the way back", Blocking),
-];
-/// These can be accepted, because `mirror run` may have another login than the command.
-const WAY_BACK_TO_CORELOG: &[Need] = &[
-    (ClusterAction, Cluster, "the way back", Blocking),
-    (Write, Topic, "the way back", Blocking),
-    (Read, Group, "the way back", Blocking),
-];
-const LATER_CHANGES: &[Need] = &[
-    (Alter, Topic, "taking new partitions back", Warning),
-    (AlterConfigs, Topic, "taking changed settings back", Warning),
-];
-const FAILBACK: &[Need] = &[(Read, Group, "taking offsets back", Blocking)];
-const NEW_OFFSETS: &[Need] = &[(Write, Topic, "--new-offsets", Fatal)];
+const fn require(operation: AclOperation, resource: AclResource, purpose: &'static str, severity: Severity) -> Requirement {
+    Requirement { operation, resource, purpose, severity }
+}
 
+/// The permissions to change the roles of the destination's topics.
+const ROLES: &[Requirement] = &[require(Alter, Cluster, "a change of roles", Fatal)];
+/// The permissions to set or lift the source's fence.
+const FENCE: &[Requirement] = &[require(Alter, Cluster, "the fence", Fatal)];
+/// The permissions for reverse mirroring to a Kafka source.
+const REVERSE_TO_KAFKA: &[Requirement] = &[
+    require(Write, Topic, "the way back", Fatal),
+    require(Read, Group, "the way back", Blocking),
+];
+/// The permissions for reverse mirroring to a corelog source. None is fatal, because `mirror run`
+/// may have another login than the command.
+const REVERSE_TO_CORELOG: &[Requirement] = &[
+    require(ClusterAction, Cluster, "the way back", Blocking),
+    require(Write, Topic, "the way back", Blocking),
+    require(Read, Group, "the way back", Blocking),
+];
+/// The permissions to repeat later changes of a promoted topic at the source.
+const LATER_CHANGES: &[Requirement] = &[
+    require(Alter, Topic, "taking new partitions back", Warning),
+    require(AlterConfigs, Topic, "taking changed settings back", Warning),
+];
+/// The permissions that every failback needs at the source.
+const FAILBACK: &[Requirement] = &[require(Read, Group, "taking offsets back", Blocking)];
+/// The additional permissions for `failback --new-offsets`.
+const NEW_OFFSETS: &[Requirement] = &[require(Write, Topic, "--new-offsets", Fatal)];
+
+/// Adds a finding for each permission that the mirror's login needs and lacks.
 pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) {
-    for need in needs_at_source(snapshot) {
-        check_need(snapshot, &snapshot.source, need, findings);
+    for requirement in needs_at_source(snapshot) {
+        check_need(snapshot, &snapshot.source, requirement, findings);
     }
     if snapshot.switch.is_some() {
-        for need in ROLES {
-            check_need(snapshot, &snapshot.destination, *need, findings);
+        for requirement in ROLES {
+            check_need(snapshot, &snapshot.destination, *requirement, findings);
         }
         check_transactional_ids(snapshot, findings);
     }
 }
 
-fn needs_at_source(snapshot: &PermissionSnapshot<'_>) -> Vec<Need> {
+/// Returns the permissions that the switch, or `mirror run`, needs at the source.
+fn needs_at_source/*>source_requirements*/(snapshot: &PermissionSnapshot<'_>) -> Vec<Requirement> {
     let is_corelog = snapshot.source.is_corelog;
-    let way_back = if is_corelog {
-        WAY_BACK_TO_CORELOG
+    let reverse = if is_corelog {
+        REVERSE_TO_CORELOG
     } else {
-        WAY_BACK_TO_KAFKA
+        REVERSE_TO_KAFKA
     };
     let has_fence = snapshot.records.iter().any(|record| record.note.has_fence);
     let lists = match (snapshot.direction, snapshot.switch) {
         (SwitchDirection::ToDestination, None) => Vec::new(),
         (SwitchDirection::ToDestination, Some(flags)) => vec![
             (FENCE, !flags.no_fence || (flags.reverse && is_corelog)),
-            (way_back, flags.reverse),
+            (reverse, flags.reverse),
             (LATER_CHANGES, flags.reverse),
         ],
-        (SwitchDirection::ToSource, None) => vec![(way_back, true)],
+        (SwitchDirection::ToSource, None) => vec![(reverse, true)],
         (SwitchDirection::ToSource, Some(flags)) => {
             vec![
                 (FENCE, has_fence),
@@ -72,20 +93,22 @@ fn needs_at_source(snapshot: &PermissionSnapshot<'_>) -> Vec<Need> {
         }
     };
     let needed = lists.into_iter().filter(|(_, applies)| *applies);
-    needed.flat_map(|(needs, _)| needs).copied().collect()
+    needed.flat_map(|(requirements, _)| requirements).copied().collect()
 }
 
-fn check_need(
+/// Adds a finding for each resource of `cluster` on which the login lacks this permission.
+fn check_need/*>check_requirement*/(
     snapshot: &PermissionSnapshot<'_>,
     cluster: &ClusterPermissions,
-    (operation, resource, purpose, severity): Need,
+    requirement: Requirement,
     findings: &mut Findings,
 ) {
+    let Requirement { operation, resource, purpose, severity } = requirement;
     let side = cluster.side;
-    let missing = |what: &str| {
+    let missing = |subject: &str| {
         finding(
             severity,
-            format!("{purpose} needs {operation:?} on {what} at the {side}"),
+            format!("{purpose} needs {operation:?} on {subject} at the {side}"),
         )
         .with_remedy("Allow that for the mirror's user, and remove any ACL that denies it.")
     };
@@ -107,7 +130,8 @@ fn check_need(
     }
 }
 
-/// A cluster's ACLs and one of the mirror's, if ACLs are known to govern the mirror's login.
+/// Returns a cluster's ACLs and one ACL that names the mirror, if ACLs are known to govern the
+/// mirror's login.
 fn governing_acls<'a>(
     snapshot: &PermissionSnapshot<'_>,
     cluster: &'a ClusterPermissions,
@@ -120,8 +144,9 @@ fn governing_acls<'a>(
     Some((acls, mirror))
 }
 
-/// The groups on which the ACLs don't allow the mirror this operation. Brokers report operations
-/// only for groups that exist, and by another request for each type of group.
+/// Returns the groups on which the ACLs don't allow the mirror this operation. It evaluates ACLs
+/// because brokers report authorized operations only for existing groups, and by a different
+/// request for each type of group.
 fn forbidden_groups<'a>(
     snapshot: &PermissionSnapshot<'a>,
     cluster: &ClusterPermissions,
@@ -132,6 +157,7 @@ fn forbidden_groups<'a>(
     };
     let is_forbidden = |group: &&str| {
         let acls = acls.on(Group, group);
+        // Kafka may allow everyone where no ACL is found.
         !acls.allows(mirror, operation) && (cluster.is_corelog || !acls.is_empty())
     };
     snapshot
@@ -142,7 +168,8 @@ fn forbidden_groups<'a>(
         .collect()
 }
 
-/// A switch waits for open transactions in Kafka, and aborts them in corelog.
+/// Warns of the applications whose transactions the mirror may not describe or abort. A switch
+/// waits for open transactions in Kafka, and aborts them in corelog.
 fn check_transactional_ids(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) {
     let (old, _) = snapshot.primaries();
     let Some((acls, mirror)) = governing_acls(snapshot, old) else {

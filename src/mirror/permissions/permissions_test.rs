@@ -1,4 +1,4 @@
-//! The rules about permissions, from listings of ACLs to differences.
+//! Tests which differences the permission rules derive from listings of ACLs.
 
 use corelog_base::{MirrorTarget, Role, TopicId};
 use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource, MirroredTopic};
@@ -17,17 +17,17 @@ const APP: &str = "allow app read,write topic ord*; allow app read group g; \
     allow app write transactional-id tx*";
 
 /// Parses ACLs such as `allow app read,write topic ord*; deny * read group g`.
-pub(crate) fn acls(text: &str) -> Vec<Acl> {
-    fn named<T: Copy>(all: &[T], name: fn(T) -> &'static str, word: &str) -> T {
-        *all.iter().find(|one| name(**one) == word).unwrap()
+pub(crate) fn acls/*>parse_acls*/(text: &str) -> Vec<Acl> {
+    fn named<T: Copy>(values: &[T], name: fn(T) -> &'static str, word: &str) -> T {
+        *values.iter().find(|value| name(**value) == word).unwrap()
     }
-    let mut all = Vec::new();
+    let mut parsed = Vec::new();
     for line in text.split(';').filter(|line| !line.is_empty()) {
         let words = Vec::from_iter(line.split_whitespace());
         let prefix = words[4]
             .strip_suffix('*')
             .filter(|prefix| !prefix.is_empty());
-        all.extend(words[2].split(',').map(|operation| Acl {
+        parsed.extend(words[2].split(',').map(|operation| Acl {
             permission: named(AclPermission::ALL, AclPermission::name, words[0]),
             principal: format!("User:{}", words[1]),
             operation: named(AclOperation::ALL, AclOperation::name, operation),
@@ -37,7 +37,7 @@ pub(crate) fn acls(text: &str) -> Vec<Acl> {
             host: "*".to_owned(),
         }));
     }
-    all
+    parsed
 }
 
 fn record(role: Role, fence: &[&str]) -> Record {
@@ -63,7 +63,7 @@ fn record(role: Role, fence: &[&str]) -> Record {
     Record { topic, note }
 }
 
-/// A cluster at which the login is `User:mirror`. It allows everyone where no ACL is found.
+/// Returns a cluster at which the login is `User:mirror`. It allows everyone where no ACL is found.
 fn cluster(side: &'static str, lists: &[&str]) -> ClusterPermissions {
     let index = AclIndex::of(acls(&lists.join(";")));
     let client = denial("orders", "User:mirror");
@@ -88,7 +88,7 @@ fn cluster(side: &'static str, lists: &[&str]) -> ClusterPermissions {
     }
 }
 
-/// `promote --reverse` from Kafka.
+/// Returns the snapshot for `promote --reverse` from Kafka.
 fn promotion(source: &[&str], destination: &[&str]) -> PermissionSnapshot<'static> {
     PermissionSnapshot {
         source: cluster("source", source),
@@ -103,6 +103,7 @@ fn promotion(source: &[&str], destination: &[&str]) -> PermissionSnapshot<'stati
     }
 }
 
+/// Returns the snapshot for a failback to Kafka, where `User:app` is recorded as fenced.
 fn failback(source: &[&str]) -> PermissionSnapshot<'static> {
     PermissionSnapshot {
         records: vec![record(Role::Writable, &["app"])],
@@ -112,17 +113,18 @@ fn failback(source: &[&str]) -> PermissionSnapshot<'static> {
     }
 }
 
+/// Asserts that the snapshot yields exactly these differences, each given by severity and phrase.
 #[track_caller]
 fn check(snapshot: &PermissionSnapshot<'_>, expected: &[(Severity, &str)]) {
-    let found = judge(snapshot);
-    let is_found = |(severity, words): &(Severity, &str)| {
-        found
+    let differences = judge(snapshot);
+    let is_found = |(severity, phrase): &(Severity, &str)| {
+        differences
             .iter()
-            .any(|one| one.severity == *severity && one.to_string().contains(words))
+            .any(|difference| difference.severity == *severity && difference.to_string().contains(phrase))
     };
     assert!(
-        found.len() == expected.len() && expected.iter().all(is_found),
-        "{found:#?}"
+        differences.len() == expected.len() && expected.iter().all(is_found),
+        "{differences:#?}"
     );
 }
 
@@ -188,7 +190,7 @@ fn a_source_that_allows_everyone_is_named() {
 
 #[test]
 fn each_permission_that_an_application_would_lose_is_named() {
-    for (before, after, words) in [
+    for (before, after, phrase) in [
         ("read,write", "read", "has Write on the topic"),
         ("group g", "group h", "has Read on group 'g'"),
         ("tx*", "tx", "transactional id 'tx'"),
@@ -196,7 +198,7 @@ fn each_permission_that_an_application_would_lose_is_named() {
         let narrower = APP.replace(before, after);
         check(
             &promotion(&[MIRROR, APP], &[MIRROR, &narrower]),
-            &[(Blocking, words)],
+            &[(Blocking, phrase)],
         );
     }
     let wider = APP.replace("ord*", "o*").replace("app", "*");
@@ -251,6 +253,7 @@ fn one_acl_for_many_topics_is_one_difference() {
     check(&snapshot, &[(Blocking, "and 97 more: User:app has Write")]);
 }
 
+/// Returns the users to fence, given those in the note and the source's ACLs.
 fn fence(recorded: &[&str], listed: &str) -> Option<String> {
     let index = AclIndex::of(acls(listed));
     let fence = fence_of(&record(Role::Mirror, recorded), &index, Some("User:mirror"))?;

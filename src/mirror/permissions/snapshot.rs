@@ -1,4 +1,4 @@
-//! The input of the rules about permissions, which do no I/O themselves.
+//! The input of the permission rules, which do no I/O themselves.
 
 use corelog_base::Role;
 use corelog_client::{Acl, AclOperation, AclResource};
@@ -12,37 +12,38 @@ use crate::record::Record;
 pub(super) struct PermissionSnapshot<'a> {
     pub source: ClusterPermissions,
     pub destination: ClusterPermissions,
+    /// The destination's records of the compared topics.
     pub records: Vec<Record>,
     /// The groups that read the topics.
     pub groups: &'a [&'a str],
     pub direction: SwitchDirection,
-    /// None in `mirror run`.
+    /// The flags of the switch command. `None` in `mirror run`.
     pub switch: Option<SwitchFlags<'a>>,
 }
 
 /// The permissions at one cluster.
 pub(super) struct ClusterPermissions {
-    /// "source" or "destination".
+    /// The cluster's name in messages: "source" or "destination".
     pub side: &'static str,
     pub is_corelog: bool,
-    /// The mirror's principal, by a flag or by the user name of the login. The broker may map the
+    /// The mirror's principal, from a flag or from the login's user name. The broker may map the
     /// login to another principal.
     pub principal: Option<String>,
     pub login: Login,
     pub acls: AclListing,
 }
 
-/// A cluster's answer to DescribeAcls.
+/// The outcome of a DescribeAcls request.
 pub(super) enum AclListing {
     Listed(AclIndex),
     /// Every client may do everything.
     NoAuthorizer,
-    /// With the broker's error.
+    /// The broker refused the request with this error message.
     Refused(String),
 }
 
 impl PermissionSnapshot<'_> {
-    /// The cluster that takes the writes before the switch, and the one that takes them after it.
+    /// Returns the permissions at the old and the new primary, in this order.
     pub(super) fn primaries(&self) -> (&ClusterPermissions, &ClusterPermissions) {
         match self.direction {
             SwitchDirection::ToDestination => (&self.source, &self.destination),
@@ -50,14 +51,14 @@ impl PermissionSnapshot<'_> {
         }
     }
 
-    /// The flags, if the switch is a promotion.
-    pub(super) fn promotion(&self) -> Option<SwitchFlags<'_>> {
+    /// Returns the command's flags if the switch is a promotion.
+    pub(super) fn promotion/*>promotion_flags*/(&self) -> Option<SwitchFlags<'_>> {
         self.switch
             .filter(|_| self.direction == SwitchDirection::ToDestination)
     }
 
-    /// The topics whose applications have yet to move.
-    pub(super) fn moving(&self) -> impl Iterator<Item = &Record> {
+    /// Returns the topics whose applications have yet to move to the new primary.
+    pub(super) fn moving/*>moving_topics*/(&self) -> impl Iterator<Item = &Record> {
         let is_promotion = self.direction == SwitchDirection::ToDestination;
         self.records
             .iter()
@@ -66,19 +67,20 @@ impl PermissionSnapshot<'_> {
 }
 
 impl ClusterPermissions {
-    pub(super) fn listed(&self) -> Option<&AclIndex> {
+    /// Returns the ACLs, unless the cluster has no authorizer or refused to list them.
+    pub(super) fn listed/*>acl_index*/(&self) -> Option<&AclIndex> {
         match &self.acls {
             AclListing::Listed(acls) => Some(acls),
             AclListing::NoAuthorizer | AclListing::Refused(_) => None,
         }
     }
 
-    pub(super) fn is_mirror(&self, principal: &str) -> bool {
+    pub(super) fn is_mirror/*>is_mirror_principal*/(&self, principal: &str) -> bool {
         self.principal.as_deref() == Some(principal)
     }
 
-    /// An ACL that lets the mirror's principal see this topic. It confirms that the cluster knows
-    /// the mirror by that name, and has the mirror's host.
+    /// Returns an ACL that allows the mirror's principal to describe this topic. It confirms that
+    /// the cluster uses that name for the mirror, and has the mirror's host.
     pub(super) fn acl_of_mirror(&self, topic: &str) -> Option<&Acl> {
         let acls = self.listed()?.on(AclResource::Topic, topic);
         acls.grants(AclOperation::Describe)

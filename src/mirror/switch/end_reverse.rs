@@ -1,4 +1,4 @@
-//! Ends the way back of promoted topics, without their source.
+//! Ends the reverse mirroring of promoted topics, without contacting their source.
 
 use corelog_base::{MirrorStanding, Role};
 use corelog_client::Client;
@@ -9,13 +9,14 @@ use crate::comparison::offsets;
 use crate::record::{Record, partitions, those};
 use crate::{Error, Step, pair};
 
-/// The command `mirror end-reverse`. The source keeps its fence.
+/// The command `mirror end-reverse`, which permanently ends reverse mirroring. The source keeps its
+/// fence.
 pub struct EndReverse {
     pub destination: Client,
 }
 
 impl EndReverse {
-    /// Names the offsets that have not gone back.
+    /// Plans the command, and lists the offsets that the source may lack. It changes nothing.
     ///
     /// # Errors
     /// `Refused` if a pattern matches no mirrored topic, or a switch has started on one.
@@ -24,7 +25,7 @@ impl EndReverse {
             .select(patterns)
             .await?;
         let reversed = partitions(&those(&records, Record::is_reversed));
-        let standings = self.destination.mirror_standings(&reversed).await;
+        let statuses = self.destination.mirror_standings(&reversed).await;
         let mut lines = Vec::new();
         for record in &records {
             if record.role() == Role::Mirror {
@@ -45,10 +46,10 @@ impl EndReverse {
                     record,
                     "the source was not checked. It may have lost records, or the topic, since 'corelog mirror run' last reported",
                 ));
-                for at in record.partitions() {
-                    let standing = standings.get(&at).and_then(|found| found.as_ref().ok());
-                    let text = unreturned(standing)
-                        .map(|text| format!("partition {}: {text}", at.partition));
+                for partition in record.partitions() {
+                    let status = statuses.get(&partition).and_then(|result| result.as_ref().ok());
+                    let text = unreturned(status)
+                        .map(|text| format!("partition {}: {text}", partition.partition));
                     lines.extend(text.map(|text| Line::of(record, text)));
                 }
             }
@@ -60,16 +61,18 @@ impl EndReverse {
         })
     }
 
+    /// Turns off reverse mirroring for the plan's topics, and returns the lines to print.
+    ///
     /// # Errors
     /// If the cluster refuses, or another command has changed a topic since the plan.
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
         let mut records = those(&plan.records, Record::is_reversed);
-        let end = |record: &mut Record| {
+        let end_reverse = |record: &mut Record| {
             record.topic.target.reverse = false;
             record.note.has_ended_reverse = true;
         };
         Cluster::destination(&self.destination)
-            .change(&mut records, end)
+            .change(&mut records, end_reverse)
             .await?;
         pair::forget_unused_sources(&self.destination, &plan.records).await?;
         let text = "its way back has ended. Nothing was changed at the source";
@@ -80,15 +83,15 @@ impl EndReverse {
     }
 }
 
-/// The offsets of a partition that the source lacks, in words. None if it has all.
-fn unreturned(standing: Option<&MirrorStanding>) -> Option<String> {
-    let Some(standing) = standing else {
+/// Describes the offsets of a partition that the source may lack, or returns `None` if it has all.
+fn unreturned/*>describe_missing_offsets*/(status: Option<&MirrorStanding>) -> Option<String> {
+    let Some(status) = status else {
         return Some("its leader doesn't answer, so the source may lack records".to_owned());
     };
-    let reported = standing
+    let reported = status
         .report
         .as_ref()
         .and_then(|(report, _)| report.source_end);
-    let returned = reported.or(standing.promotion_offset).unwrap_or_default();
-    offsets(returned, standing.end).map(|range| format!("the source may lack {range}"))
+    let source_end = reported.or(status.promotion_offset).unwrap_or_default();
+    offsets(source_end, status.end).map(|range| format!("the source may lack {range}"))
 }

@@ -1,4 +1,5 @@
-//! Gives promoted topics back to their source.
+//! A failback: fences promoted topics, waits until the source has their records, and makes it the
+//! primary again.
 
 use std::time::Duration;
 
@@ -16,46 +17,52 @@ use crate::record::{Record, those};
 use crate::wait::Wait;
 use crate::{DifferenceKind, Error, Selection, Sides, Step, back};
 
+/// The state of a topic that is fenced at the destination, while the source catches up.
 const DRAINING: (Role, Step) = (Role::Fenced, Step::FailingBack);
-const TURNED: (Role, Step) = (Role::Mirror, Step::FailingBack);
+/// The state of a topic that is a mirror again, while the source is still fenced.
+const TURNED/*>DEMOTED*/: (Role, Step) = (Role::Mirror, Step::FailingBack);
 
+/// The command `mirror failback`, which makes the source the primary of promoted topics again.
 pub struct Failback {
     pub sides: Sides,
-    /// The records that the source lacks are appended at whatever offsets it gives them.
+    /// Whether the records that the source lacks are appended at whatever offsets it assigns.
     pub new_offsets: bool,
-    /// After this time a topic that still waits becomes writable again. It doesn't bound writing with new offsets.
+    /// The time after which a topic that is still waiting becomes writable again. It doesn't limit
+    /// the copy with new offsets.
     pub timeout: Duration,
-    /// The kinds of blocking differences that don't stop it.
+    /// The kinds of blocking differences that don't stop the failback (`--accept`).
     pub accept: Vec<DifferenceKind>,
 }
 
 impl Failback {
+    /// Compares the clusters, and plans the failback of the matching topics. It changes nothing.
+    ///
     /// # Errors
-    /// `Refused` if one of the topics is not ready; what a cluster refuses.
+    /// `Refused` if one of the topics is not ready. `Client` if a request fails.
     pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
         let records = self.here().select(patterns).await?;
         let mut lines = Vec::new();
         for record in &records {
             check_owner(record, &self.sides.source_cluster)?;
-            let mut say = |text: &str| lines.push(Line::of(record, text));
+            let mut add_line = |text: &str| lines.push(Line::of(record, text));
             if needs_failback(record, self.new_offsets)? {
-                say(&format!(
+                add_line(&format!(
                     "will be fenced here. Transactions that stay open for {PATIENCE:?} will be aborted"
                 ));
-                say(if self.new_offsets {
+                add_line(if self.new_offsets {
                     "the source will get the missing records at new offsets, each at least once. Groups may pass over records that only the source has. Offsets that applications store themselves will be wrong"
                 } else {
                     "will be a mirror again once the source has all its records, group offsets and settings"
                 });
             } else {
-                say("takes no writes here already");
+                add_line("takes no writes here already");
             }
             if record.note.has_fence {
-                say("the source's fence will be lifted");
+                add_line("the source's fence will be lifted");
             }
         }
-        // An interrupted failback is compared only behind its fence: it must go on to its end, or
-        // to taking writes again.
+        // An interrupted failback is compared only after fencing. A refusal here would leave it
+        // neither finished nor rolled back.
         let unstarted = those(&records, |record| record.role() == Role::Writable);
         let has_started = records.iter().any(Record::is_switching);
         let differences = if unstarted.is_empty() && has_started {
@@ -75,8 +82,10 @@ impl Failback {
         })
     }
 
+    /// Executes the plan, and returns the lines to print.
+    ///
     /// # Errors
-    /// What has kept a topic from going back. The text says where it takes writes.
+    /// If a topic could not fail back. The message states which cluster accepts its writes.
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
         let command = GatedFailback {
             failback: self,
@@ -87,14 +96,15 @@ impl Failback {
         Ok(lines)
     }
 
-    fn here(&self) -> Cluster<'_> {
+    fn here/*>destination*/(&self) -> Cluster<'_> {
         Cluster::destination(&self.sides.destination)
     }
 
-    fn there(&self) -> Cluster<'_> {
+    fn there/*>source*/(&self) -> Cluster<'_> {
         Cluster::source(&self.sides.source)
     }
 
+    /// Creates the gate that decides whether this failback may start and finish.
     fn gate(&self, patterns: &[String], records: &[Record]) -> Result<Gate<'_>, Error> {
         Ok(Gate {
             sides: &self.sides,
@@ -109,8 +119,8 @@ impl Failback {
         })
     }
 
-    /// The order in which clients move without losing a send.
-    fn order_text(&self) -> &'static str {
+    /// Returns advice on the order in which to move clients without losing a send.
+    fn order_text/*>client_instructions*/(&self) -> &'static str {
         if self.sides.source_has_roles && !self.new_offsets {
             "Move plain producers to the source before the failback. They retry there for their \
              delivery.timeout.ms. Stop the other clients, and start them there afterwards."
@@ -120,7 +130,7 @@ impl Failback {
         }
     }
 
-    /// Moves the records that are in one state to the next.
+    /// Moves the topics that are in the state `from` to the state `to`, and stores the change.
     async fn advance(
         &self,
         records: &mut [Record],
@@ -135,16 +145,18 @@ impl Failback {
         self.here().change(records, edit).await
     }
 
-    async fn append(&self, gate: &Gate<'_>, records: &mut [Record]) -> Result<(), Error> {
-        let stop = |record: &mut Record| record.topic.target.reverse = false;
-        self.here().change(records, stop).await?;
+    /// Ends reverse mirroring, and appends the missing records of each fenced topic to the source.
+    async fn append/*>append_with_new_offsets*/(&self, gate: &Gate<'_>, records: &mut [Record]) -> Result<(), Error> {
+        let stop_reverse = |record: &mut Record| record.topic.target.reverse = false;
+        self.here().change(records, stop_reverse).await?;
         for record in records
             .iter_mut()
             .filter(|record| record.state() == DRAINING)
         {
             let check = async || gate.check_identity(std::slice::from_ref(record)).await;
             back::copy_with_new_offsets(&self.sides, &record.topic, check).await?;
-            // Topic by topic, so that a repeated command doesn't write a finished one again.
+            // Record each topic as soon as it is done, so that a repeated command doesn't write it
+            // again.
             self.advance(
                 std::slice::from_mut(record),
                 DRAINING,
@@ -155,32 +167,36 @@ impl Failback {
         Ok(())
     }
 
-    /// A marker that came just before the role would take the offset of the source's next record.
-    async fn check_turned(&self, turned: &[Record]) -> Result<(), Error> {
-        if turned.is_empty() {
+    /// Fails unless the source has every offset that these topics had when they became mirrors. A
+    /// marker that arrived just before the role change would take the offset of the source's next
+    /// record.
+    async fn check_turned/*>check_source_is_complete*/(&self, demoted: &[Record]) -> Result<(), Error> {
+        if demoted.is_empty() {
             return Ok(());
         }
         self.here()
-            .await_roles(turned, &mut Wait::for_brokers())
+            .await_roles(demoted, &mut Wait::for_brokers())
             .await?;
-        let ends = self.there().log_ends(turned).await?;
-        let standings = self.here().standings(turned).await?;
-        refuse(standings.iter().find_map(|(at, standing)| {
+        let ends = self.there().log_ends(demoted).await?;
+        let statuses = self.here().standings(demoted).await?;
+        refuse(statuses.iter().find_map(|(partition, status)| {
             let range = offsets(
-                ends.get(at).copied().unwrap_or_default(),
-                standing.role_offset,
+                ends.get(partition).copied().unwrap_or_default(),
+                status.role_offset,
             )?;
             Some(format!(
-                "{at}: the source lacks {range}, so its fence stays"
+                "{partition}: the source lacks {range}, so its fence stays"
             ))
         }))
     }
 
+    /// Performs the remaining steps: fences the destination, waits for the source to catch up,
+    /// changes the roles, and lifts the source's fence.
     async fn attempt(
         &self,
         gate: &Gate<'_>,
         records: &mut [Record],
-        wait: &mut Wait,
+        poller: &mut Wait,
         lines: &mut Vec<Line>,
     ) -> Result<(), Error> {
         for record in &*records {
@@ -189,11 +205,11 @@ impl Failback {
         }
         self.advance(records, (Role::Writable, Step::None), DRAINING)
             .await?;
-        let work = those(records, |record| record.state() == DRAINING);
-        if !work.is_empty() {
-            self.here().await_roles(&work, wait).await?;
-            let mut drain = gate.drain(&work, Barrier::Role);
-            while wait.goes_on(Box::pin(drain.look(lines))).await? {}
+        let draining = those(records, |record| record.state() == DRAINING);
+        if !draining.is_empty() {
+            self.here().await_roles(&draining, poller).await?;
+            let mut drain = gate.drain(&draining, Barrier::Role);
+            while poller.goes_on(Box::pin(drain.look(lines))).await? {}
             lines.extend(drain.lines());
             if self.new_offsets {
                 self.append(gate, records).await?;
@@ -208,14 +224,15 @@ impl Failback {
         Fence::of(&self.sides).finish_lifting(records).await
     }
 
-    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
+    /// Makes the topics that are still draining writable again, and describes each topic's state.
+    async fn undo/*>roll_back*/(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
         self.advance(records, DRAINING, (Role::Writable, Step::None))
             .await?;
         Ok(records.iter().map(outcome).collect())
     }
 }
 
-/// A failback with the selection of its plan.
+/// A failback together with the gate for its plan's topics.
 struct GatedFailback<'a> {
     failback: &'a Failback,
     gate: Gate<'a>,
@@ -225,19 +242,19 @@ impl Command for GatedFailback<'_> {
     async fn attempt(
         &self,
         records: &mut [Record],
-        wait: &mut Wait,
+        poller: &mut Wait,
         lines: &mut Vec<Line>,
     ) -> Result<(), Error> {
         self.failback
-            .attempt(&self.gate, records, wait, lines)
+            .attempt(&self.gate, records, poller, lines)
             .await
     }
 
-    fn check_restart(&self, before: &[Record], now: &[Record]) -> Result<(), Error> {
+    fn check_restart(&self, before: &[Record], after: &[Record]) -> Result<(), Error> {
         before
             .iter()
-            .zip(now)
-            .try_for_each(|(before, now)| check_not_reopened(before, now))
+            .zip(after)
+            .try_for_each(|(before, after)| check_not_reopened(before, after))
     }
 
     async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
@@ -245,7 +262,8 @@ impl Command for GatedFailback<'_> {
     }
 }
 
-fn outcome(record: &Record) -> Line {
+/// Describes a topic's state after a failback, and the operator's next step.
+fn outcome/*>outcome_line*/(record: &Record) -> Line {
     let text = match record.state() {
         (Role::Writable, _) if record.is_reversed() => "is writable here",
         (Role::Writable, _) => {

@@ -1,4 +1,4 @@
-//! Makes topics writable without their source.
+//! A failover: makes topics writable without contacting their source.
 
 use std::time::Duration;
 
@@ -15,34 +15,38 @@ use crate::status::{Status, status};
 use crate::wait::Wait;
 use crate::{Difference, Error, Selection, Step};
 
-/// For starting over, while other commands change the same topics.
-const TRIES_FOR: Duration = Duration::from_secs(30);
-/// The last comparison is read from the leaders of all mirrors. A silent one must not delay a failover.
-const STATUS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The time during which a failover restarts if other commands change the same topics.
+const TRIES_FOR/*>RETRY_TIMEOUT*/: Duration = Duration::from_secs(30);
+/// The timeout for reading the last comparison from the leaders of all mirrors. An unresponsive
+/// leader must not delay a failover.
+const STATUS_WAIT_MAX/*>STATUS_TIMEOUT*/: Duration = Duration::from_secs(5);
 
+/// The command `mirror failover`, which makes topics writable without fencing or contacting their
+/// source.
 pub struct Failover {
     pub destination: Client,
 }
 
 impl Failover {
-    /// An offline partition holds up no other.
+    /// Plans the failover, and lists what each partition loses. It changes nothing, and an offline
+    /// partition delays no other.
     ///
     /// # Errors
-    /// `Refused` if a pattern matches no mirrored topic; what the cluster refuses.
+    /// `Refused` if a pattern matches no mirrored topic. `Client` if a request fails.
     pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
         let records = self.here().select(patterns).await?;
         let selection = Selection::parse(patterns)?;
-        let asked = partitions(&records);
-        let (standings, last_found) = tokio::join!(
-            self.destination.mirror_standings(&asked),
+        let requested = partitions(&records);
+        let (statuses, last_comparison) = tokio::join!(
+            self.destination.mirror_standings(&requested),
             timeout(
                 STATUS_WAIT_MAX,
                 Box::pin(status(&self.destination, Some(&selection)))
             ),
         );
-        let standings: Each<MirrorStanding> = standings
+        let statuses: Each<MirrorStanding> = statuses
             .into_iter()
-            .filter_map(|(at, found)| Some((at, found.ok()?)))
+            .filter_map(|(partition, result)| Some((partition, result.ok()?)))
             .collect();
         let mut lines = Vec::new();
         for record in &records {
@@ -53,21 +57,21 @@ impl Failover {
                 }
             };
             lines.push(Line::of(record, text));
-            for at in record
+            for partition in record
                 .partitions()
                 .filter(|_| record.role() == Role::Mirror)
             {
-                let text = standings.get(&at).map_or_else(
+                let text = statuses.get(&partition).map_or_else(
                     || "its leader doesn't answer, so its loss is not known".to_owned(),
                     foreseen,
                 );
                 lines.push(Line::of(
                     record,
-                    format!("partition {}: {text}", at.partition),
+                    format!("partition {}: {text}", partition.partition),
                 ));
             }
         }
-        let differences = match last_found {
+        let differences = match last_comparison {
             Ok(Ok(status)) => name_differences(status, &mut lines),
             _ => {
                 lines.push(Line::general(
@@ -84,8 +88,10 @@ impl Failover {
         })
     }
 
+    /// Makes the plan's topics writable, and returns the lines to print.
+    ///
     /// # Errors
-    /// What the cluster refuses; `TimedOut` if a partition doesn't take its role.
+    /// `Client` if a request fails. `TimedOut` if a partition doesn't take its role.
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
         let were_mirrors: Vec<bool> = plan
             .records
@@ -93,22 +99,22 @@ impl Failover {
             .map(|record| record.role() == Role::Mirror)
             .collect();
         let (records, mut lines) = plan.run(self, self.here(), TRIES_FOR).await?;
-        let standings = self.here().standings(&records).await?;
+        let statuses = self.here().standings(&records).await?;
         for (record, was_mirror) in records.iter().zip(were_mirrors) {
             lines.push(Line::of(
                 record,
                 "is writable. Restart its clients with this cluster's address",
             ));
-            for at in record.partitions() {
-                let standing = &standings[&at];
-                let Some(promotion) = standing.promotion_offset else {
+            for partition in record.partitions() {
+                let status = &statuses[&partition];
+                let Some(promotion) = status.promotion_offset else {
                     continue;
                 };
                 let mut text = format!(
                     "partition {}: has the source's records below offset {promotion}",
-                    at.partition
+                    partition.partition
                 );
-                if let Some(range) = offsets(promotion, standing.role_offset).filter(|_| was_mirror)
+                if let Some(range) = offsets(promotion, status.role_offset).filter(|_| was_mirror)
                 {
                     text += &format!(". The markers at {range} have aborted its open transactions");
                 }
@@ -118,7 +124,7 @@ impl Failover {
         Ok(lines)
     }
 
-    fn here(&self) -> Cluster<'_> {
+    fn here/*>destination*/(&self) -> Cluster<'_> {
         Cluster::destination(&self.destination)
     }
 }
@@ -130,7 +136,7 @@ impl Command for Failover {
         _: &mut Wait,
         _: &mut Vec<Line>,
     ) -> Result<(), Error> {
-        // A fence stays on record, for a later failback to lift.
+        // The note keeps any fence, so that a later failback can lift it.
         self.here()
             .change(records, |record| record.enter(Role::Writable, Step::None))
             .await?;
@@ -140,6 +146,7 @@ impl Command for Failover {
     }
 
     async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
+        // A failover is never rolled back, so only report what has changed.
         let changed = records
             .iter()
             .filter(|record| record.role() == Role::Writable);
@@ -154,8 +161,9 @@ impl Command for Failover {
     }
 }
 
-/// Adds a line for all that `mirror run` last found. None of it stops a failover.
-fn name_differences(status: Status, lines: &mut Vec<Line>) -> Vec<Difference> {
+/// Adds a line for everything that `mirror run` last found, and returns the differences. None of
+/// them stops a failover.
+fn name_differences/*>report_differences*/(status: Status, lines: &mut Vec<Line>) -> Vec<Difference> {
     lines.extend(status.differences.iter().map(|reported| Line {
         topic: reported.difference.topic.clone().unwrap_or_default(),
         text: format!("{}: {}", reported.when(), reported.difference),
@@ -178,12 +186,13 @@ fn name_differences(status: Status, lines: &mut Vec<Line>) -> Vec<Difference> {
         .collect()
 }
 
-fn foreseen(standing: &MirrorStanding) -> String {
-    let lost = loss(standing);
-    if standing.last_stable < standing.end {
+/// Describes which records a failover of this partition loses, and which transactions it aborts.
+fn foreseen/*>describe_consequences*/(status: &MirrorStanding) -> String {
+    let lost = loss(status);
+    if status.last_stable < status.end {
         format!(
             "{lost}. The transactions that are open from offset {} on will be aborted, even if other partitions have their commit",
-            standing.last_stable
+            status.last_stable
         )
     } else {
         lost

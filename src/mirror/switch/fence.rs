@@ -1,4 +1,5 @@
-//! The fence at the source: ACLs in Kafka, a role in corelog. It follows the destination's records.
+//! The fence that stops writes at the source: ACLs in Kafka, a role in corelog. The destination's
+//! topic records determine whether it is set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,20 +14,23 @@ use crate::record::{Record, is_unchanged, those};
 use crate::wait::{LOOK_EVERY, Obstacle, Wait, all};
 use crate::{Error, Kind, Note, Sides, Step};
 
-/// A further round needs a change by another command.
-const ROUNDS_MAX: u32 = 16;
-/// Kafka's controller bounds the records of one request.
+/// The maximum number of attempts to reconcile a fence. Only a concurrent change by another command
+/// causes a further attempt.
+const ROUNDS_MAX/*>RECONCILE_ROUNDS_MAX*/: u32 = 16;
+/// The maximum number of ACLs per request. Kafka's controller limits the metadata records that one
+/// request may create.
 pub(super) const ACLS_PER_REQUEST_MAX: usize = 1000;
 
+/// Sets, verifies and lifts the fences that stop writes to the source's topics.
 #[derive(Clone, Copy)]
-pub(super) struct Fence<'a> {
+pub(super) struct Fence/*>SourceFence*/<'a> {
     sides: &'a Sides,
-    here: Cluster<'a>,
-    there: Cluster<'a>,
+    here/*>destination*/: Cluster<'a>,
+    there/*>source*/: Cluster<'a>,
 }
 
 impl<'a> Fence<'a> {
-    pub(super) fn of(sides: &'a Sides) -> Self {
+    pub(super) fn of/*>new*/(sides: &'a Sides) -> Self {
         Self {
             sides,
             here: Cluster::destination(&sides.destination),
@@ -34,22 +38,26 @@ impl<'a> Fence<'a> {
         }
     }
 
-    /// The principals to deny, by topic: none for a source with roles. It changes nothing.
-    pub(super) async fn design(
+    /// Returns the principals to deny, by topic. The lists are empty for a source with mirror
+    /// roles. It changes nothing.
+    ///
+    /// # Errors
+    /// `Refused` if a topic can't be fenced.
+    pub(super) async fn design/*>plan*/(
         self,
         records: &[Record],
-        own: Option<&str>,
+        mirror_principal: Option<&str>,
     ) -> Result<BTreeMap<String, Vec<String>>, Error> {
         if records.is_empty() {
             return Ok(BTreeMap::new());
         }
         if self.sides.source_has_roles {
-            let twins = self.there.namesakes(records).await?;
-            if let Some(twin) = twins
+            let source_records = self.there.namesakes(records).await?;
+            if let Some(source_record) = source_records
                 .values()
-                .find(|twin| !self.holds(twin) && !is_free(twin))
+                .find(|source_record| !self.holds(source_record) && !is_free(source_record))
             {
-                return Err(twin.refusal("at the source it is a mirror itself, or another command has started on it. Promote it there first"));
+                return Err(source_record.refusal("at the source it is a mirror itself, or another command has started on it. Promote it there first"));
             }
             return Ok(records
                 .iter()
@@ -57,35 +65,37 @@ impl<'a> Fence<'a> {
                 .collect());
         }
         let acls = AclIndex::of(self.acls(records).await?.into_iter().flatten());
-        let design = |record: &Record| match fence_of(record, &acls, own) {
+        let plan_topic = |record: &Record| match fence_of(record, &acls, mirror_principal) {
             Some(principals) => Ok((record.topic.name.clone(), principals)),
             None => Err(Error::new(
                 Kind::Refused,
                 unfenceable(record.name()).to_string(),
             )),
         };
-        records.iter().map(design).collect()
+        records.iter().map(plan_topic).collect()
     }
 
-    /// Sets and lifts fences as the current records say.
+    /// Sets or lifts these topics' fences, as the destination's current topic records require.
     ///
-    /// This call may be slow: it reads "promoting", another command lifts the fence and ends, and only then this call's
-    /// fence arrives. So it reads the records again afterwards, and takes back what they no longer want.
-    pub(super) async fn align(self, records: &[Record]) -> Result<(), Error> {
-        let mut before = Vec::new();
+    /// This can race: it reads the step "promoting", another command lifts the fence and finishes,
+    /// and only then does this call's fence arrive. So it reads the records again afterwards, and
+    /// removes any fence that they no longer require.
+    pub(super) async fn align/*>reconcile*/(self, records: &[Record]) -> Result<(), Error> {
+        let mut earlier = Vec::new();
         for _ in 0..ROUNDS_MAX {
-            // The source is read first. Its compare-and-set then fails if a later record has been acted on.
-            let twins = self.twins(records).await?;
-            let now = self.here.reread(records).await?;
-            let aligned = if self.sides.source_has_roles {
-                self.align_roles(twins, &before, &now).await
+            // Read the source first. Its compare-and-set then fails if another command has acted on
+            // a newer record of the destination.
+            let source_records = self.twins(records).await?;
+            let current = self.here.reread(records).await?;
+            let result = if self.sides.source_has_roles {
+                self.align_roles(source_records, &earlier, &current).await
             } else {
-                self.align_acls(&before, &now).await
+                self.align_acls(&earlier, &current).await
             };
-            match aligned {
-                Ok(()) if is_unchanged(&now, &self.here.reread(records).await?) => return Ok(()),
+            match result {
+                Ok(()) if is_unchanged(&current, &self.here.reread(records).await?) => return Ok(()),
                 Err(error) if !is_conflict(&error) => return Err(error),
-                _ => before.extend(those(&now, Record::wants_fence)),
+                _ => earlier.extend(those(&current, Record::wants_fence)),
             }
         }
         Err(Error::new(
@@ -94,22 +104,26 @@ impl<'a> Fence<'a> {
         ))
     }
 
-    /// The records of the source's topics, if it has roles. An ordinary topic gets one of revision 0.
-    pub(super) async fn twins(self, records: &[Record]) -> Result<Vec<Record>, Error> {
+    /// Reads the source's record for each of the destination's topics, in the same order. An
+    /// ordinary topic gets one of revision 0. The result is empty if the source has no mirror
+    /// roles.
+    pub(super) async fn twins/*>source_records*/(self, records: &[Record]) -> Result<Vec<Record>, Error> {
         if !self.sides.source_has_roles || records.is_empty() {
             return Ok(Vec::new());
         }
-        let mut found = self.there.namesakes(records).await?;
-        let twin = |record: &Record| {
-            let found = found.remove(record.name());
-            found
-                .filter(|twin| twin.topic.id == record.topic.target.source)
+        let mut by_name = self.there.namesakes(records).await?;
+        let take_record = |record: &Record| {
+            by_name
+                .remove(record.name())
+                .filter(|candidate| candidate.topic.id == record.topic.target.source)
                 .unwrap_or_else(|| self.first_twin(record))
         };
-        Ok(records.iter().map(twin).collect())
+        Ok(records.iter().map(take_record).collect())
     }
 
-    pub(super) fn first_twin(self, record: &Record) -> Record {
+    /// Returns a writable record of revision 0 for the source's counterpart of `record`, which has
+    /// no mirror target yet.
+    pub(super) fn first_twin/*>initial_source_record*/(self, record: &Record) -> Record {
         let note = Note {
             source_cluster: self.sides.destination_cluster.clone(),
             ..Note::default()
@@ -130,52 +144,59 @@ impl<'a> Fence<'a> {
         Record { topic, note }
     }
 
-    pub(super) fn holds(self, twin: &Record) -> bool {
-        twin.is_fenced_by(&self.sides.destination_cluster)
+    /// Returns whether this destination has fenced the source's topic, or made it a mirror.
+    pub(super) fn holds/*>is_set_on*/(self, source_record: &Record) -> bool {
+        source_record.is_fenced_by(&self.sides.destination_cluster)
     }
 
-    /// A twin keeps the rest of its record, which may be about a third cluster.
-    async fn align_roles(
+    /// Fences or unfences the topics of a corelog source, as the destination's `current` records
+    /// require. `earlier` has the records that previous rounds may have fenced.
+    ///
+    /// The rest of each source record is kept, because it may refer to a third cluster.
+    async fn align_roles/*>reconcile_roles*/(
         self,
-        mut twins: Vec<Record>,
-        before: &[Record],
-        now: &[Record],
+        mut source_records: Vec<Record>,
+        earlier: &[Record],
+        current: &[Record],
     ) -> Result<(), Error> {
-        let now: BTreeMap<&str, &Record> =
-            now.iter().map(|record| (record.name(), record)).collect();
-        let before = BTreeSet::from_iter(before.iter().map(Record::name));
-        let edit = |twin: &mut Record| {
-            let record = now[twin.name()];
-            let was_set = before.contains(record.name());
+        let current: BTreeMap<&str, &Record> =
+            current.iter().map(|record| (record.name(), record)).collect();
+        let earlier = BTreeSet::from_iter(earlier.iter().map(Record::name));
+        let edit = |source_record: &mut Record| {
+            let record = current[source_record.name()];
+            let was_set = earlier.contains(record.name());
             let lifts = !record.wants_fence() && (record.note.has_fence || was_set);
-            if record.wants_fence() && is_free(twin) {
-                twin.enter(Role::Fenced, Step::None);
-                twin.note.fenced_by = Some(self.sides.destination_cluster.clone());
-            } else if lifts && self.holds(twin) {
-                twin.enter(Role::Writable, Step::None);
+            if record.wants_fence() && is_free(source_record) {
+                source_record.enter(Role::Fenced, Step::None);
+                source_record.note.fenced_by = Some(self.sides.destination_cluster.clone());
+            } else if lifts && self.holds(source_record) {
+                source_record.enter(Role::Writable, Step::None);
             }
         };
-        self.there.change(&mut twins, edit).await
+        self.there.change(&mut source_records, edit).await
     }
 
-    async fn align_acls(self, before: &[Record], now: &[Record]) -> Result<(), Error> {
-        let wanted = denials(&those(now, Record::wants_fence));
-        let ours = &denials(before) | &denials(now);
-        let check = |what: &str, outcomes: Result<Vec<Result<(), ClientError>>, ClientError>| {
+    /// Creates the ACLs that the `current` records require, and deletes the other ACLs of the
+    /// fences in `earlier` and `current`.
+    async fn align_acls/*>reconcile_acls*/(self, earlier: &[Record], current: &[Record]) -> Result<(), Error> {
+        let required = denials(&those(current, Record::wants_fence));
+        let recorded = &denials(earlier) | &denials(current);
+        let check = |action: &str, outcomes: Result<Vec<Result<(), ClientError>>, ClientError>| {
             let outcome: Result<(), ClientError> =
-                outcomes.and_then(|each| each.into_iter().collect());
-            outcome.map_err(|error| self.there.failed(what, error))
+                outcomes.and_then(|results| results.into_iter().collect());
+            outcome.map_err(|error| self.there.failed(action, error))
         };
-        let unwanted: Vec<Acl> = ours.difference(&wanted).cloned().collect();
-        for acls in unwanted.chunks(ACLS_PER_REQUEST_MAX) {
+        let obsolete: Vec<Acl> = recorded.difference(&required).cloned().collect();
+        for acls in obsolete.chunks(ACLS_PER_REQUEST_MAX) {
             let deleted = check(
                 "delete the fence's ACLs",
                 self.there.client.delete_acls(acls).await,
             );
-            // A principal that was not allowed to create them is not allowed to delete them either.
+            // A principal that may not create ACLs may not delete them either. So the error matters
+            // only if one of them exists.
             if deleted.is_err()
                 && self
-                    .acls(now)
+                    .acls(current)
                     .await?
                     .iter()
                     .flatten()
@@ -184,7 +205,7 @@ impl<'a> Fence<'a> {
                 return deleted;
             }
         }
-        for acls in Vec::from_iter(wanted).chunks(ACLS_PER_REQUEST_MAX) {
+        for acls in Vec::from_iter(required).chunks(ACLS_PER_REQUEST_MAX) {
             let created = self.there.client.create_acls(acls).await;
             check(
                 "create the fence's ACLs, which needs Alter on the cluster,",
@@ -194,54 +215,58 @@ impl<'a> Fence<'a> {
         Ok(())
     }
 
-    async fn acls(self, records: &[Record]) -> Result<Vec<Vec<Acl>>, Error> {
+    /// Lists the sorted ACLs of each source broker that leads a partition of these topics.
+    async fn acls/*>leader_acls*/(self, records: &[Record]) -> Result<Vec<Vec<Acl>>, Error> {
         let topics = Vec::from_iter(records.iter().map(Record::name));
         acls_of_leaders(self.there, &topics).await
     }
 
-    /// Waits until every leader at the source does what the records say.
+    /// Waits until every leader at the source has set or lifted its fence, as the records require.
     pub(super) async fn await_effect(
         self,
         records: &[Record],
-        wait: &mut Wait,
+        poller: &mut Wait,
     ) -> Result<(), Error> {
-        while wait.goes_on(self.obstacle(records)).await? {}
+        while poller.goes_on(self.obstacle(records)).await? {}
         Ok(())
     }
 
-    /// Where the source doesn't do what the records say.
-    pub(super) async fn obstacle(self, records: &[Record]) -> Result<Obstacle, Error> {
+    /// Describes a fence at the source that is not yet set or lifted as the records require, if
+    /// any.
+    pub(super) async fn obstacle/*>find_mismatch*/(self, records: &[Record]) -> Result<Obstacle, Error> {
         let records = those(records, |record| record.note.has_fence);
         self.here.check_unchanged(&records).await?;
         if !self.sides.source_has_roles {
             return self.acl_obstacle(&records).await;
         }
-        let mut twins = self.twins(&records).await?;
-        for (record, twin) in records.iter().zip(&twins) {
-            if record.wants_fence() != self.holds(twin) {
+        let mut source_records = self.twins(&records).await?;
+        for (record, source_record) in records.iter().zip(&source_records) {
+            if record.wants_fence() != self.holds(source_record) {
                 return Ok(Some(format!(
                     "another command has changed the role of topic '{}' at the source",
                     record.name()
                 )));
             }
         }
-        twins.retain(|twin| twin.topic.target.revision > 0);
-        self.there.lacks_role(&twins).await
+        // An ordinary topic has no role to wait for.
+        source_records.retain(|source_record| source_record.topic.target.revision > 0);
+        self.there.lacks_role(&source_records).await
     }
 
-    async fn acl_obstacle(self, records: &[Record]) -> Result<Obstacle, Error> {
-        let ours = denials(records);
-        let wanted = denials(&those(records, Record::wants_fence));
-        if ours.is_empty() {
+    /// Describes an ACL of the fences that some leader wrongly lacks or still has, if any.
+    async fn acl_obstacle/*>find_acl_mismatch*/(self, records: &[Record]) -> Result<Obstacle, Error> {
+        let recorded = denials(records);
+        let required = denials(&those(records, Record::wants_fence));
+        if recorded.is_empty() {
             return Ok(None);
         }
         let brokers = self.acls(records).await?;
         let differs = |acl: &&Acl| {
             brokers
                 .iter()
-                .any(|shown| shown.binary_search(*acl).is_ok() != wanted.contains(*acl))
+                .any(|listed| listed.binary_search(*acl).is_ok() != required.contains(*acl))
         };
-        Ok(ours.iter().find(differs).map(|acl| {
+        Ok(recorded.iter().find(differs).map(|acl| {
             format!(
                 "a broker of the source doesn't show the change of the ACL for {} on topic '{}'. Check that no other tool reverts ACLs there",
                 acl.principal, acl.name
@@ -249,7 +274,8 @@ impl<'a> Fence<'a> {
         }))
     }
 
-    /// Lifts the fences of the records that say "lifting". They forget a fence only once no leader has it.
+    /// Lifts the fences of the topics in the step `Lifting`. A note keeps its fence until no leader
+    /// has it.
     pub(super) async fn finish_lifting(self, records: &mut [Record]) -> Result<(), Error> {
         let lifting = those(records, |record| record.note.step == Step::Lifting);
         if lifting.is_empty() {
@@ -258,18 +284,20 @@ impl<'a> Fence<'a> {
         self.align(&lifting).await?;
         self.await_effect(&lifting, &mut Wait::for_brokers())
             .await?;
-        let forget = |record: &mut Record| {
+        let clear_fence = |record: &mut Record| {
             if record.note.step == Step::Lifting {
-                (record.note.step, record.note.has_fence) = (Step::None, false);
+                record.note.step = Step::None;
+                record.note.has_fence = false;
                 record.note.fence.clear();
             }
         };
-        self.here.change(records, forget).await
+        self.here.change(records, clear_fence).await
     }
 }
 
-/// The sorted ACLs of each broker that leads a partition of these topics. Only leaders take
-/// writes, so another broker may be dead. Without a leader, any broker answers.
+/// Lists the sorted ACLs of each broker that leads a partition of these topics, with retries. Only
+/// leaders accept writes, so other brokers may be down. If there is no leader, it queries any
+/// broker.
 pub(super) async fn acls_of_leaders(
     cluster: Cluster<'_>,
     topics: &[&str],
@@ -288,6 +316,8 @@ pub(super) async fn acls_of_leaders(
     }
 }
 
+/// Makes one attempt to list the ACLs of the topics' leaders. A broker without an authorizer has
+/// none.
 async fn acls_of_leaders_once(
     cluster: Cluster<'_>,
     topics: &[&str],
@@ -299,9 +329,9 @@ async fn acls_of_leaders_once(
         .values()
         .flat_map(|topic| topic.partitions.values());
     let leaders = BTreeSet::from_iter(partitions.filter_map(|partition| partition.leader));
-    let listed = move |answer: Result<Vec<Acl>, ClientError>| match answer {
+    let listed = move |response: Result<Vec<Acl>, ClientError>| match response {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(Vec::new()),
-        answer => answer.map_err(|error| cluster.failed("list the ACLs", error)),
+        response => response.map_err(|error| cluster.failed("list the ACLs", error)),
     };
     if leaders.is_empty() {
         return Ok(vec![listed(cluster.client.acls().await)?]);
@@ -310,21 +340,24 @@ async fn acls_of_leaders_once(
     all(leaders.into_iter().map(list)).await
 }
 
-fn is_free(twin: &Record) -> bool {
-    twin.state() == (Role::Writable, Step::None)
+/// Returns whether the source's topic is writable, with no switch in progress.
+fn is_free/*>can_be_fenced*/(source_record: &Record) -> bool {
+    source_record.state() == (Role::Writable, Step::None)
 }
 
+/// Returns whether a compare-and-set failed because of a concurrent change.
 fn is_conflict(error: &Error) -> bool {
     matches!(&error.kind, Kind::Client(error) if error.code() == Some(ErrorCode::INVALID_UPDATE_VERSION))
 }
 
-fn denials(records: &[Record]) -> BTreeSet<Acl> {
-    let each = records.iter().flat_map(|record| {
+/// Returns the ACLs of the fences that these topics' notes list.
+fn denials/*>recorded_fence_acls*/(records: &[Record]) -> BTreeSet<Acl> {
+    let acls = records.iter().flat_map(|record| {
         record
             .note
             .fence
             .iter()
             .map(|principal| denial(record.name(), principal))
     });
-    each.collect()
+    acls.collect()
 }

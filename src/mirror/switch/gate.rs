@@ -1,4 +1,4 @@
-//! Decides from the comparison whether a planned switch may start, and whether it may end.
+//! Decides from the comparison whether a planned switch may start, and whether it may finish.
 
 use std::time::Duration;
 
@@ -14,79 +14,88 @@ use crate::record::{Record, is_unchanged};
 use crate::wait::Obstacle;
 use crate::{Difference, DifferenceKind, Error, Kind, Selection, Severity, Sides, pair};
 
-/// A new leader or role has no report at first, and an open transaction may be about to end.
+/// The time that a plan waits for transient differences to resolve. A new leader or role has no
+/// report at first, and an open transaction may be about to end.
 const TRANSIENT_WAIT_MAX: Duration = Duration::from_secs(15);
-/// A consumer that assigns its own partitions shows only by its commits, by default every 5 s.
-const COMMIT_WATCH: Duration = Duration::from_secs(6);
-const COMPARE_EVERY: Duration = Duration::from_millis(500);
+/// The time that a plan watches groups for commits. A consumer that assigns its own partitions is
+/// visible only by its commits, by default every 5 s.
+const COMMIT_WATCH/*>COMMIT_WATCH_TIME*/: Duration = Duration::from_secs(6);
+/// The pause between comparisons while a plan waits for transient differences.
+const COMPARE_EVERY/*>COMPARE_INTERVAL*/: Duration = Duration::from_millis(500);
 
-/// What a command has chosen and accepted.
-pub(super) struct Gate<'a> {
+/// Decides whether a planned switch may start and finish, given the command's topics and flags.
+pub(super) struct Gate/*>SwitchGate*/<'a> {
     pub sides: &'a Sides,
     pub selection: Selection,
     pub direction: SwitchDirection,
     pub flags: SwitchFlags<'a>,
+    /// The kinds of blocking differences that don't stop the switch (`--accept`).
     pub accept: &'a [DifferenceKind],
-    /// An earlier command has started on a topic, perhaps with other flags. No plan compares that.
+    /// Whether an earlier command has started on a topic, perhaps with other flags. The plan
+    /// doesn't compare such a topic.
     pub is_resumed: bool,
 }
 
-/// The wait behind the fence, until the new primary has all that the old one has.
-pub(super) struct Drain<'a> {
+/// The phase of a switch after fencing, which lasts until the new primary has everything that the
+/// old one has.
+pub(super) struct Drain/*>SwitchDrain*/<'a> {
     gate: &'a Gate<'a>,
     records: &'a [Record],
     topics: Vec<MirroredTopic>,
+    /// Detects when the old primary has stopped receiving writes.
     old_primary: Quiescence<'a>,
     comparison: Comparison,
-    /// The warnings and the accepted differences of the last look.
-    left: Vec<Difference>,
+    /// The warnings and the accepted differences of the last check.
+    left/*>remaining_differences*/: Vec<Difference>,
 }
 
 impl Gate<'_> {
-    /// Compares before the fence, and returns the differences for the plan.
+    /// Compares the clusters before fencing, and returns the differences for the plan. It waits a
+    /// while for transient differences to resolve.
     ///
     /// # Errors
     /// `Refused`, with each difference that stops the switch.
     pub(super) async fn admit(&self, records: &[Record]) -> Result<Vec<Difference>, Error> {
         let topics = topics_of(records);
         let scope = self.scope(&topics);
-        let here = Cluster::destination(&self.sides.destination);
+        let destination = Cluster::destination(&self.sides.destination);
         let mut comparison = Comparison::new(Stage::BeforeFence);
         let mut deadline = None;
         let mut has_watched = false;
         loop {
             let findings = comparison.compare(&scope).await;
             let must_watch = findings.has_groups() && !has_watched;
-            let mut found = findings.complete()?;
-            if !found.iter().any(|one| self.is_stopped_by(one)) {
+            let mut differences = findings.complete()?;
+            if !differences.iter().any(|difference| self.is_stopped_by(difference)) {
                 if !must_watch {
-                    return Ok(found);
+                    return Ok(differences);
                 }
                 has_watched = true;
                 sleep(COMMIT_WATCH).await;
                 continue;
             }
-            // The same command may have gone on in another process, and then no report comes. The
-            // comparison behind the fence decides on all but the permissions.
-            if !is_unchanged(records, &here.reread(records).await?) {
-                found.retain(|one| one.kind == DifferenceKind::Permissions);
+            // Another process may have continued the same command, and then no report arrives. The
+            // comparison after fencing decides on everything but the permissions.
+            if !is_unchanged(records, &destination.reread(records).await?) {
+                differences.retain(|difference| difference.kind == DifferenceKind::Permissions);
             }
-            let mut stops: Vec<_> = found.iter().filter(|one| self.is_stopped_by(one)).collect();
-            if stops.is_empty() {
-                return Ok(found);
+            let mut blockers: Vec<_> = differences.iter().filter(|difference| self.is_stopped_by(difference)).collect();
+            if blockers.is_empty() {
+                return Ok(differences);
             }
             let now = Instant::now();
             let is_late = now >= *deadline.get_or_insert(now + TRANSIENT_WAIT_MAX);
-            if is_late || stops.iter().any(|one| !one.is_transient) {
-                // A transaction that was seen only once may be just one of a busy producer.
-                stops.retain(|one| is_late || !one.is_transient || one.severity == Severity::Fatal);
-                return Err(Error::new(Kind::Refused, explain(&stops)));
+            if is_late || blockers.iter().any(|difference| !difference.is_transient) {
+                // A transaction that was seen only once may simply belong to a busy producer.
+                blockers.retain(|difference| is_late || !difference.is_transient || difference.severity == Severity::Fatal);
+                return Err(Error::new(Kind::Refused, explain(&blockers)));
             }
             sleep(COMPARE_EVERY).await;
         }
     }
 
-    pub(super) fn drain<'a>(&'a self, records: &'a [Record], barrier: Barrier) -> Drain<'a> {
+    /// Returns the state for waiting until the new primary has caught up on these fenced topics.
+    pub(super) fn drain/*>start_drain*/<'a>(&'a self, records: &'a [Record], barrier: Barrier) -> Drain<'a> {
         let (old_primary, _) = self.direction.clusters(self.sides);
         let mut comparison = Comparison::new(Stage::BehindFence);
         if !self.is_resumed {
@@ -102,11 +111,12 @@ impl Gate<'_> {
         }
     }
 
-    /// Refuses if the source's topics are no longer those of the records.
+    /// Fails with `Refused` if a source topic was replaced, or its role doesn't allow the switch.
     pub(super) async fn check_identity(&self, records: &[Record]) -> Result<(), Error> {
         check_identity(&self.scope(&topics_of(records))).await
     }
 
+    /// Returns the scope that compares these topics for this switch.
     fn scope<'a>(&'a self, topics: &'a [MirroredTopic]) -> Scope<'a> {
         Scope {
             sides: self.sides,
@@ -117,6 +127,7 @@ impl Gate<'_> {
         }
     }
 
+    /// Returns whether the difference is fatal, or is blocking and not accepted.
     fn is_stopped_by(&self, difference: &Difference) -> bool {
         match difference.severity {
             Severity::Warning | Severity::Pending => false,
@@ -125,67 +136,71 @@ impl Gate<'_> {
         }
     }
 
-    /// Why a switch must go on waiting behind its fence.
-    fn obstacle<'d>(
+    /// Returns the reason why a fenced switch must keep waiting, if any.
+    ///
+    /// # Errors
+    /// `Refused` if a difference is fatal and not transient.
+    fn obstacle/*>find_obstacle*/<'d>(
         &self,
-        found: impl Iterator<Item = &'d Difference> + Clone,
+        differences: impl Iterator<Item = &'d Difference> + Clone,
     ) -> Result<Obstacle, Error> {
-        let stops: Vec<_> = found
+        let blockers: Vec<_> = differences
             .clone()
-            .filter(|one| self.is_stopped_by(one))
+            .filter(|difference| self.is_stopped_by(difference))
             .collect();
-        if stops.iter().any(|one| one.is_final()) {
-            return Err(Error::new(Kind::Refused, explain(&stops)));
+        if blockers.iter().any(|difference| difference.is_final()) {
+            return Err(Error::new(Kind::Refused, explain(&blockers)));
         }
-        if !stops.is_empty() {
-            return Ok(Some(explain(&stops)));
+        if !blockers.is_empty() {
+            return Ok(Some(explain(&blockers)));
         }
-        let mut pending = found.filter(|one| one.severity == Severity::Pending);
+        let mut pending = differences.filter(|difference| difference.severity == Severity::Pending);
         Ok(pending.next().map(Difference::to_string))
     }
 }
 
 impl Drain<'_> {
-    /// Carries over what it can, and compares. It changes neither a role nor a fence.
-    pub(super) async fn look(&mut self, lines: &mut Vec<Line>) -> Result<Obstacle, Error> {
+    /// Copies group offsets and settings, and compares the clusters. Returns `None` once the roles
+    /// may change. It changes neither a role nor a fence, and adds a line per aborted transaction.
+    pub(super) async fn look/*>check*/(&mut self, lines: &mut Vec<Line>) -> Result<Obstacle, Error> {
         let gate = self.gate;
         let scope = gate.scope(&self.topics);
-        let here = Cluster::destination(&gate.sides.destination);
-        here.check_unchanged(self.records).await?;
-        if let Some(why) = self.old_primary.look(lines).await? {
-            return Ok(Some(why));
+        let destination = Cluster::destination(&gate.sides.destination);
+        destination.check_unchanged(self.records).await?;
+        if let Some(reason) = self.old_primary.look(lines).await? {
+            return Ok(Some(reason));
         }
-        let unrested = self.old_primary.unrested();
-        let mut found = self.comparison.compare(&scope).await.complete()?;
-        let is_setting = |one: &Difference| one.kind == DifferenceKind::Settings;
-        let others = found
+        let quiet_obstacle = self.old_primary.unrested();
+        let mut differences = self.comparison.compare(&scope).await.complete()?;
+        let is_setting = |difference: &Difference| difference.kind == DifferenceKind::Settings;
+        let others = differences
             .iter()
-            .filter(|one| !is_setting(one) || one.severity != Severity::Pending);
-        if let Some(why) = gate.obstacle(others)? {
-            return Ok(Some(why));
+            .filter(|difference| !is_setting(difference) || difference.severity != Severity::Pending);
+        if let Some(reason) = gate.obstacle(others)? {
+            return Ok(Some(reason));
         }
-        // The batches are compared by now, so the look after the rest is short.
-        if unrested.is_some() {
+        // The batches have been compared by now, so the check after the quiet period is short.
+        if quiet_obstacle.is_some() {
             self.old_primary.rest_before_next_look();
-            return Ok(unrested);
+            return Ok(quiet_obstacle);
         }
         // Settings come last, because the standby gives up its safeguards with them.
-        here.check_unchanged(self.records).await?;
+        destination.check_unchanged(self.records).await?;
         pair::settings::carry_over(&scope).await?;
-        if found.iter().any(is_setting) {
-            found.retain(|one| one.severity != Severity::Pending);
-            found.extend(pair::settings::differences(&scope).await?);
+        if differences.iter().any(is_setting) {
+            differences.retain(|difference| difference.severity != Severity::Pending);
+            differences.extend(pair::settings::differences(&scope).await?);
         }
-        if let Some(why) = gate.obstacle(found.iter())? {
-            return Ok(Some(why));
+        if let Some(reason) = gate.obstacle(differences.iter())? {
+            return Ok(Some(reason));
         }
-        self.left = found;
-        // Those calls took time, in which somebody may have written.
+        self.left = differences;
+        // These requests took time, during which somebody may have written.
         check_identity(&scope).await?;
         self.old_primary.written_since_look().await
     }
 
-    /// The differences that the switch leaves.
+    /// Returns a line for each difference that remains after the switch.
     pub(super) fn lines(&self) -> impl Iterator<Item = Line> {
         self.left.iter().map(Line::of_difference)
     }
@@ -195,14 +210,14 @@ fn topics_of(records: &[Record]) -> Vec<MirroredTopic> {
     records.iter().map(|record| record.topic.clone()).collect()
 }
 
-/// A line per difference, with the flag that accepts it.
-fn explain(stops: &[&Difference]) -> String {
-    let lines = stops.iter().map(|one| match one.severity {
+/// Formats a line per difference, with the flag that accepts it, if there is one.
+fn explain/*>format_refusal*/(blockers: &[&Difference]) -> String {
+    let lines = blockers.iter().map(|difference| match difference.severity {
         Severity::Blocking => format!(
-            "{one} To switch all the same, add --accept {}.",
-            one.kind.name()
+            "{difference} To switch all the same, add --accept {}.",
+            difference.kind.name()
         ),
-        _ => one.to_string(),
+        _ => difference.to_string(),
     });
     lines.collect::<Vec<_>>().join("\n")
 }

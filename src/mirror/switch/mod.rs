@@ -1,8 +1,9 @@
-//! Changes which cluster takes a topic's writes: promotion, failover and failback.
+//! Changes which cluster accepts a topic's writes: promotion, failover and failback.
 //!
-//! Each command makes a [`Plan`], which changes nothing, and then runs it. A step is recorded in the destination's
-//! topic by compare-and-set before it touches the source. So a command can be repeated after a kill, or run twice at
-//! once. All topics of a command take each step together. No command deletes a record.
+//! Each command makes a [`Plan`], which changes nothing, and then runs it. A command records each
+//! step in the destination's topic by compare-and-set before it changes the source. So it can be
+//! repeated after it was killed, or run twice at once. All topics of a command take each step
+//! together. No command deletes data.
 
 mod end_reverse;
 mod failback;

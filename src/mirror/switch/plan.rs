@@ -1,4 +1,4 @@
-//! What a command will do, and the loop that does it.
+//! The plan of a switch command, and the loop that executes it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,26 +11,30 @@ use crate::record::{Record, is_unchanged};
 use crate::wait::Wait;
 use crate::{Difference, Error, Kind, Severity};
 
-/// The topics that a command has chosen. It runs on no others, whatever matches by then.
+/// The topics that a command has selected, and what it will do to them. The command ignores topics
+/// that match its patterns only later.
 #[derive(Default)]
-pub struct Plan {
+pub struct Plan/*>SwitchPlan*/ {
+    /// The description of the plan for the operator.
     pub lines: Vec<Line>,
-    /// The result of the comparison. Each also has a line.
+    /// The differences that the comparison found. Each also has a line.
     pub differences: Vec<Difference>,
+    /// The destination's records of the selected topics, at the time of planning.
     pub(super) records: Vec<Record>,
-    /// The patterns that chose the topics.
+    /// The patterns that selected the topics.
     pub(super) patterns: Vec<String>,
 }
 
-/// A sentence for the operator.
+/// A line that a mirror command prints for the operator.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Line {
-    /// Empty if the sentence is about no single topic.
+pub struct Line/*>OutputLine*/ {
+    /// The topic that the line is about, or empty if there is no single one.
     pub topic: String,
     pub text: String,
 }
 
 impl Line {
+    /// Creates a line that is about no single topic.
     pub(super) fn general(text: impl Into<String>) -> Self {
         Self {
             topic: String::new(),
@@ -38,8 +42,8 @@ impl Line {
         }
     }
 
-    /// For a difference that doesn't stop a planned switch.
-    pub(super) fn of_difference(difference: &Difference) -> Self {
+    /// Creates the line for a difference that doesn't stop a planned switch.
+    pub(super) fn of_difference/*>from_difference*/(difference: &Difference) -> Self {
         let label = match difference.severity {
             Severity::Blocking => "accepted",
             severity => severity.name(),
@@ -50,7 +54,7 @@ impl Line {
         }
     }
 
-    pub(super) fn of(record: &Record, text: impl Into<String>) -> Self {
+    pub(super) fn of/*>for_topic*/(record: &Record, text: impl Into<String>) -> Self {
         Self {
             topic: record.topic.name.clone(),
             text: text.into(),
@@ -67,70 +71,76 @@ impl fmt::Display for Line {
     }
 }
 
-pub(super) trait Command {
-    /// Goes on from wherever the records stand. It keeps its own changes in `records`.
+/// A switch that can resume from its recorded step, and roll back after a failure.
+pub(super) trait Command/*>SwitchCommand*/ {
+    /// Performs the steps that remain from the topics' recorded states. It keeps `records` up to
+    /// date with its own changes, and adds its output to `lines`.
     async fn attempt(
         &self,
         records: &mut [Record],
-        wait: &mut Wait,
+        poller: &mut Wait,
         lines: &mut Vec<Line>,
     ) -> Result<(), Error>;
 
-    /// Refuses to start over if that would take back what another command has done.
-    fn check_restart(&self, _before: &[Record], _now: &[Record]) -> Result<(), Error> {
+    /// Fails if restarting after a concurrent change would revert what the other command has done.
+    fn check_restart(&self, _before: &[Record], _after: &[Record]) -> Result<(), Error> {
         Ok(())
     }
 
-    /// Lets producers write again after a failure, where that is safe. Gives sentences on what holds now.
-    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error>;
+    /// Lets producers write again after a failure, where that is safe. Returns lines that describe
+    /// the resulting state.
+    async fn undo/*>roll_back*/(&self, records: &mut [Record]) -> Result<Vec<Line>, Error>;
 }
 
 impl Plan {
-    /// A failed attempt starts over if another command has changed a record. Otherwise it is undone.
-    pub(super) async fn run(
+    /// Runs the command, and returns the final topic records and the lines that the plan didn't
+    /// show. A failed attempt restarts if another command has changed a topic. Otherwise it is
+    /// rolled back.
+    pub(super) async fn run/*>execute*/(
         self,
         command: &impl Command,
-        here: Cluster<'_>,
+        destination: Cluster<'_>,
         timeout: Duration,
     ) -> Result<(Vec<Record>, Vec<Line>), Error> {
-        let mut records = here.reread(&self.records).await?;
+        let mut records = destination.reread(&self.records).await?;
         let started = Instant::now();
         let mut lines = Vec::new();
         loop {
-            let mut wait = Wait::lasting(timeout.saturating_sub(started.elapsed()));
-            let Err(error) = command.attempt(&mut records, &mut wait, &mut lines).await else {
+            let mut poller = Wait::lasting(timeout.saturating_sub(started.elapsed()));
+            let Err(error) = command.attempt(&mut records, &mut poller, &mut lines).await else {
                 let mut shown = BTreeSet::from_iter(self.lines);
                 lines.retain(|line| shown.insert(line.clone()));
                 return Ok((records, lines));
             };
-            let undone = match here.reread(&records).await {
-                Ok(mut now) if !is_unchanged(&records, &now) && started.elapsed() < timeout => {
-                    if let Err(error) = command.check_restart(&records, &now) {
-                        let undone = command.undo(&mut now).await;
-                        return Err(explained(error, &lines, undone));
+            let rollback = match destination.reread(&records).await {
+                Ok(mut current) if !is_unchanged(&records, &current) && started.elapsed() < timeout => {
+                    if let Err(error) = command.check_restart(&records, &current) {
+                        let rollback = command.undo(&mut current).await;
+                        return Err(explained(error, &lines, rollback));
                     }
-                    records = now;
+                    records = current;
                     continue;
                 }
-                Ok(mut now) => command.undo(&mut now).await,
+                Ok(mut current) => command.undo(&mut current).await,
                 Err(error) => Err(error),
             };
-            return Err(explained(error, &lines, undone));
+            return Err(explained(error, &lines, rollback));
         }
     }
 }
 
-fn explained(error: Error, done: &[Line], undone: Result<Vec<Line>, Error>) -> Error {
-    let lines = done.iter().chain(undone.iter().flatten());
-    let mut more: Vec<String> = lines.map(Line::to_string).collect();
-    if let Err(error) = undone {
-        more.push(format!(
+/// Appends the completed actions and the outcome of the rollback to an error's message.
+fn explained/*>add_rollback_context*/(error: Error, completed: &[Line], rollback: Result<Vec<Line>, Error>) -> Error {
+    let lines = completed.iter().chain(rollback.iter().flatten());
+    let mut details: Vec<String> = lines.map(Line::to_string).collect();
+    if let Err(error) = rollback {
+        details.push(format!(
             "Producers may still be fenced, so run the command again: {error}"
         ));
     }
-    if more.is_empty() {
+    if details.is_empty() {
         error
     } else {
-        Error::new(Kind::Refused, format!("{error}\n{}", more.join("\n")))
+        Error::new(Kind::Refused, format!("{error}\n{}", details.join("\n")))
     }
 }

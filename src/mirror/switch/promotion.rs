@@ -1,4 +1,5 @@
-//! A planned promotion: fence the source, wait for its last record, and take the writes.
+//! A planned promotion: fences the source, waits for its last record, and makes the mirror
+//! writable.
 
 use std::time::Duration;
 
@@ -16,61 +17,65 @@ use crate::record::{Record, names, those};
 use crate::wait::{Obstacle, Wait};
 use crate::{DifferenceKind, Error, Selection, Sides, Step};
 
+/// The command `mirror promote`, which makes the destination the primary without losing records.
 pub struct Promotion {
     pub sides: Sides,
-    /// New records go back to the source.
+    /// Whether new records are mirrored back to the source.
     pub reverse: bool,
-    /// The operator has stopped the producers.
+    /// Whether to skip the fence, because the operator has stopped the producers.
     pub no_fence: bool,
-    /// The mirror's principal at the source, which the fence spares. None: the user of the source's login.
+    /// The mirror's principal at the source, which the fence exempts. The default is the user of
+    /// the source's login.
     pub principal: Option<String>,
-    /// After this time the fence is lifted, unless the role has changed.
+    /// The time after which the fence is lifted again, unless the role has changed.
     pub timeout: Duration,
-    /// The kinds of blocking differences that don't stop it.
+    /// The kinds of blocking differences that don't stop the promotion (`--accept`).
     pub accept: Vec<DifferenceKind>,
 }
 
 impl Promotion {
+    /// Compares the clusters, and plans the promotion of the matching topics. It changes nothing.
+    ///
     /// # Errors
-    /// `Refused` if one of the topics is not ready; what a cluster refuses.
+    /// `Refused` if one of the topics is not ready. `Client` if a request fails.
     pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
         let records = self.here().select(patterns).await?;
         let missing = self.missing(&records).await?;
-        let mut work = self.work(&records)?;
-        work.retain(|record| !missing.contains(&record.topic.name));
-        // An interrupted promotion is compared only behind its fence: it must go on to its end, or
-        // to lifting its fence.
-        let unstarted = those(&work, |record| record.note.step == Step::None);
-        let differences = if unstarted.is_empty() && !work.is_empty() {
+        let mut pending = self.work(&records)?;
+        pending.retain(|record| !missing.contains(&record.topic.name));
+        // An interrupted promotion is compared only after fencing. A refusal here would leave it
+        // neither finished nor rolled back.
+        let unstarted = those(&pending, |record| record.note.step == Step::None);
+        let differences = if unstarted.is_empty() && !pending.is_empty() {
             Vec::new()
         } else {
             Box::pin(self.gate(patterns, &records)?.admit(&unstarted)).await?
         };
         let fences = self
             .fence()
-            .design(self.fenced(&work), self.own().as_deref())
+            .design(self.fenced(&pending), self.own().as_deref())
             .await?;
         let mut lines = Vec::new();
         for record in &records {
-            let mut say = |text: &str| lines.push(Line::of(record, text));
+            let mut add_line = |text: &str| lines.push(Line::of(record, text));
             if missing.contains(&record.topic.name) {
-                say("will be created at the source, as a mirror of this cluster");
+                add_line("will be created at the source, as a mirror of this cluster");
             } else if needs_promotion(record, self.reverse)? {
-                say(&self.fence_text(fences.get(record.name()).map(Vec::as_slice)));
+                add_line(&self.fence_text(fences.get(record.name()).map(Vec::as_slice)));
                 if record.role() == Role::Mirror {
-                    say(
+                    add_line(
                         "will become writable once it has all of the source's records, group offsets and settings",
                     );
                 }
                 if self.reverse {
-                    say("its new records will go back to the source");
+                    add_line("its new records will go back to the source");
                 }
             } else {
-                say(&already(record, "is promoted already"));
+                add_line(&already(record, "is promoted already"));
             }
         }
         lines.extend(differences.iter().map(Line::of_difference));
-        if work.iter().any(|record| record.role() == Role::Mirror) {
+        if pending.iter().any(|record| record.role() == Role::Mirror) {
             lines.push(Line::general(self.order_text()));
         }
         Ok(Plan {
@@ -81,8 +86,10 @@ impl Promotion {
         })
     }
 
+    /// Executes the plan, and returns the lines to print.
+    ///
     /// # Errors
-    /// What has kept a topic from being promoted. The text says whether its fence was lifted.
+    /// If a topic could not be promoted. The message states whether its fence was lifted.
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
         let command = GatedPromotion {
             promotion: self,
@@ -103,7 +110,7 @@ impl Promotion {
         }
         let one_way = those(&records, |record| !record.is_reversed());
         match self.reversal().divergences(&one_way).await {
-            Ok(found) => lines.extend(found),
+            Ok(divergences) => lines.extend(divergences),
             Err(error) => lines.extend(one_way.iter().map(|record| {
                 Line::of(record, format!("stranded offsets are not known: {error}"))
             })),
@@ -111,6 +118,7 @@ impl Promotion {
         Ok(lines)
     }
 
+    /// Creates the gate that decides whether this promotion may start and finish.
     fn gate(&self, patterns: &[String], records: &[Record]) -> Result<Gate<'_>, Error> {
         Ok(Gate {
             sides: &self.sides,
@@ -127,9 +135,9 @@ impl Promotion {
         })
     }
 
-    /// The order in which clients move without losing a send.
-    fn order_text(&self) -> String {
-        let fate = if self.no_fence && !self.turns_source() {
+    /// Returns advice on the order in which to move clients without losing a send.
+    fn order_text/*>client_instructions*/(&self) -> String {
+        let outcome = if self.no_fence && !self.turns_source() {
             "are stranded there"
         } else if self.sides.source_has_roles {
             "fail for good after that time"
@@ -138,12 +146,12 @@ impl Promotion {
         };
         format!(
             "Move plain producers to this cluster before the promotion. They retry here for their \
-             delivery.timeout.ms, by default 2 minutes in Java. Sends to the source {fate}. Stop an \
+             delivery.timeout.ms, by default 2 minutes in Java. Sends to the source {outcome}. Stop an \
              application that reads and writes, promote all of its topics together, and then start it."
         )
     }
 
-    fn here(&self) -> Cluster<'_> {
+    fn here/*>destination*/(&self) -> Cluster<'_> {
         Cluster::destination(&self.sides.destination)
     }
 
@@ -155,30 +163,34 @@ impl Promotion {
         Reversal::of(&self.sides)
     }
 
-    fn own(&self) -> Option<String> {
-        let of_login = || {
+    /// Returns the mirror's principal at the source, from the flag or else from the login.
+    fn own/*>mirror_principal*/(&self) -> Option<String> {
+        let from_login = || {
             Some(format!(
                 "User:{}",
                 self.sides.source.security().login()?.user()?
             ))
         };
-        self.principal.clone().or_else(of_login)
+        self.principal.clone().or_else(from_login)
     }
 
-    fn turns_source(&self) -> bool {
+    /// Returns whether the topics of a corelog source become mirrors of the promoted ones.
+    fn turns_source/*>demotes_source*/(&self) -> bool {
         self.reverse && self.sides.source_has_roles
     }
 
-    /// A corelog topic is always fenced on its way to becoming a mirror.
-    fn fenced<'r>(&self, work: &'r [Record]) -> &'r [Record] {
+    /// Returns all `pending` topics, or none with `--no-fence`. A corelog topic is always fenced
+    /// before it becomes a mirror.
+    fn fenced/*>topics_to_fence*/<'r>(&self, pending: &'r [Record]) -> &'r [Record] {
         if self.no_fence && !self.turns_source() {
             &[]
         } else {
-            work
+            pending
         }
     }
 
-    fn fence_text(&self, principals: Option<&[String]>) -> String {
+    /// Describes a topic's fence for the plan. `principals` is `None` if there will be no fence.
+    fn fence_text/*>describe_fence*/(&self, principals: Option<&[String]>) -> String {
         match principals {
             None => "will not be fenced. Whatever is written to the source later is stranded there"
                 .to_owned(),
@@ -193,7 +205,8 @@ impl Promotion {
         }
     }
 
-    async fn missing(&self, records: &[Record]) -> Result<Vec<String>, Error> {
+    /// Returns the names of the promoted topics that `--reverse` must create at a corelog source.
+    async fn missing/*>missing_at_source*/(&self, records: &[Record]) -> Result<Vec<String>, Error> {
         if self.turns_source() {
             self.reversal().missing(records).await
         } else {
@@ -201,92 +214,100 @@ impl Promotion {
         }
     }
 
-    fn work(&self, records: &[Record]) -> Result<Vec<Record>, Error> {
-        let mut work = Vec::new();
+    /// Returns the topics for which the promotion has work to do. Fails if a topic belongs to
+    /// another source, or its state allows no promotion.
+    fn work/*>topics_to_promote*/(&self, records: &[Record]) -> Result<Vec<Record>, Error> {
+        let mut pending = Vec::new();
         for record in records {
             check_owner(record, &self.sides.source_cluster)?;
             if needs_promotion(record, self.reverse)? {
-                work.push(record.clone());
+                pending.push(record.clone());
             }
         }
-        Ok(work)
+        Ok(pending)
     }
 
-    /// Ends when the source has stopped, and this cluster has all that the source has.
-    async fn drain(
+    /// Fences the source, and waits until it is quiescent and the destination has caught up. With
+    /// `--reverse`, it also makes mirrors of a corelog source's topics.
+    async fn drain/*>fence_and_drain*/(
         &self,
         gate: &Gate<'_>,
-        work: &[Record],
-        wait: &mut Wait,
+        pending: &[Record],
+        poller: &mut Wait,
         lines: &mut Vec<Line>,
     ) -> Result<(), Error> {
-        gate.check_identity(work).await?;
-        self.fence().align(work).await?;
-        self.fence().await_effect(work, wait).await?;
+        gate.check_identity(pending).await?;
+        self.fence().align(pending).await?;
+        self.fence().await_effect(pending, poller).await?;
         if self.reverse && !self.sides.source_has_roles {
-            self.reversal().check_kafka_takes_writes(work).await?;
+            self.reversal().check_kafka_takes_writes(pending).await?;
         }
-        let is_exact = self.sides.source_has_roles && work.iter().all(Record::wants_fence);
+        let is_exact = self.sides.source_has_roles && pending.iter().all(Record::wants_fence);
         let barrier = if is_exact {
             Barrier::Role
         } else {
             Barrier::Other
         };
-        let mut drain = gate.drain(work, barrier);
-        while wait.goes_on(self.obstacle(work, &mut drain, lines)).await? {}
+        let mut drain = gate.drain(pending, barrier);
+        while poller.goes_on(self.obstacle(pending, &mut drain, lines)).await? {}
         if self.turns_source() {
-            self.reversal().turn_source(work, wait).await?;
-            // A fenced partition takes markers, so only now are its ends final.
-            while wait.goes_on(self.obstacle(work, &mut drain, lines)).await? {}
+            self.reversal().turn_source(pending, poller).await?;
+            // A fenced partition still accepts markers, so its log end is final only now.
+            while poller.goes_on(self.obstacle(pending, &mut drain, lines)).await? {}
         }
         lines.extend(drain.lines());
         Ok(())
     }
 
-    async fn obstacle(
+    /// Checks once that the destination has caught up, and that the fence still holds.
+    async fn obstacle/*>check_drained*/(
         &self,
-        work: &[Record],
+        pending: &[Record],
         drain: &mut Drain<'_>,
         lines: &mut Vec<Line>,
     ) -> Result<Obstacle, Error> {
         match Box::pin(drain.look(lines)).await? {
             // Somebody may have deleted an ACL meanwhile.
-            None => self.fence().obstacle(work).await,
+            None => self.fence().obstacle(pending).await,
             obstacle => Ok(obstacle),
         }
     }
 
+    /// Performs the remaining steps: records the fence, sets it, waits for the destination to catch
+    /// up, and makes its topics writable.
     async fn attempt(
         &self,
         gate: &Gate<'_>,
         records: &mut [Record],
-        wait: &mut Wait,
+        poller: &mut Wait,
         lines: &mut Vec<Line>,
     ) -> Result<(), Error> {
+        // An interrupted command may have left a fence half lifted.
         self.fence().finish_lifting(records).await?;
         let missing = self.missing(records).await?;
         self.reversal().create(records, &missing).await?;
-        let work = self.work(records)?;
-        if !work.is_empty() {
+        let pending = self.work(records)?;
+        if !pending.is_empty() {
             let fences = self
                 .fence()
-                .design(self.fenced(&work), self.own().as_deref())
+                .design(self.fenced(&pending), self.own().as_deref())
                 .await?;
-            let chosen = names(&work);
-            let is_chosen = |record: &Record| chosen.contains(&record.topic.name);
+            let pending_names = names(&pending);
+            let is_pending = |record: &Record| pending_names.contains(&record.topic.name);
             let start = |record: &mut Record| {
-                if is_chosen(record) {
+                if is_pending(record) {
                     record.note.step = Step::Promoting;
                 }
                 if let Some(fence) = fences.get(record.name()) {
-                    (record.note.has_fence, record.note.fence) = (true, fence.clone());
+                    record.note.has_fence = true;
+                    record.note.fence = fence.clone();
                 }
             };
             self.here().change(records, start).await?;
-            self.drain(gate, &those(records, is_chosen), wait, lines)
+            self.drain(gate, &those(records, is_pending), poller, lines)
                 .await?;
             let finish = |record: &mut Record| {
-                if is_chosen(record) {
+                if is_pending(record) {
                     record.enter(Role::Writable, Step::None);
                     record.topic.target.reverse = self.reverse;
                 }
@@ -298,7 +319,9 @@ impl Promotion {
             .await
     }
 
-    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
+    /// Cancels the promotion, lifts the fences of the topics that are still mirrors, and describes
+    /// each topic's state.
+    async fn undo/*>roll_back*/(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
         // This change and the one to "writable" expect the same revision, so only one of them happens.
         let give_up = |record: &mut Record| match record.state() {
             (Role::Mirror, Step::Promoting) => record.note.step = Step::Lifting,
@@ -325,7 +348,7 @@ impl Promotion {
     }
 }
 
-/// A promotion with the selection of its plan.
+/// A promotion together with the gate for its plan's topics.
 struct GatedPromotion<'a> {
     promotion: &'a Promotion,
     gate: Gate<'a>,
@@ -335,11 +358,11 @@ impl Command for GatedPromotion<'_> {
     async fn attempt(
         &self,
         records: &mut [Record],
-        wait: &mut Wait,
+        poller: &mut Wait,
         lines: &mut Vec<Line>,
     ) -> Result<(), Error> {
         self.promotion
-            .attempt(&self.gate, records, wait, lines)
+            .attempt(&self.gate, records, poller, lines)
             .await
     }
 

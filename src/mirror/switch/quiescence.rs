@@ -1,4 +1,4 @@
-//! Waits until fenced topics take no more records or markers.
+//! Waits until fenced topics receive no more records or markers.
 
 use std::time::Duration;
 
@@ -14,35 +14,40 @@ use crate::comparison::OPEN_STATES;
 use crate::record::Record;
 use crate::wait::{Obstacle, all};
 
-/// How long the ends must stay the same behind ACLs, and how long a transaction gets to commit behind a role.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+/// The time for which the log ends must stay unchanged if no role fences the topics. With a role,
+/// it is the time that a transaction gets to commit before it is aborted.
+pub(super) const PATIENCE/*>GRACE_PERIOD*/: Duration = Duration::from_secs(5);
 
-/// What keeps producers out.
+/// The mechanism that keeps producers from writing to the old primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Barrier {
-    /// It is exact. But producers retry its refusal, so their transactions would stay open until they time out.
+pub(super) enum Barrier/*>WriteBarrier*/ {
+    /// The role `Fenced`, which stops every producer. But producers retry its error, so their
+    /// transactions would stay open until they time out.
     Role,
-    /// ACLs or the operator. Somebody may still write.
-    Other,
+    /// ACLs, or an operator who has stopped the producers. Somebody may still write.
+    Other/*>BestEffort*/,
 }
 
-pub(super) struct Quiescence<'a> {
+/// Watches the log ends and open transactions of fenced topics, to detect when writes have stopped.
+pub(super) struct Quiescence/*>QuiescenceMonitor*/<'a> {
     cluster: Cluster<'a>,
     records: &'a [Record],
     barrier: Barrier,
     started: Instant,
+    /// The log end offsets that were last read.
     ends: Each<Offset>,
-    /// When these ends were first read.
-    ends_since: Instant,
-    /// When they were last requested.
-    ends_checked: Instant,
+    /// The time at which the current `ends` were first read.
+    ends_since/*>ends_unchanged_since*/: Instant,
+    /// The time at which the log ends were last requested.
+    ends_checked/*>ends_requested_at*/: Instant,
     /// The last partition whose end was seen to move.
-    moved: Option<TopicPartition>,
-    next_look: Instant,
+    moved/*>last_written_partition*/: Option<TopicPartition>,
+    /// The earliest time of the next check.
+    next_look/*>next_check_at*/: Instant,
 }
 
 impl<'a> Quiescence<'a> {
-    pub(super) fn of(cluster: Cluster<'a>, records: &'a [Record], barrier: Barrier) -> Self {
+    pub(super) fn of/*>new*/(cluster: Cluster<'a>, records: &'a [Record], barrier: Barrier) -> Self {
         Self {
             cluster,
             records,
@@ -56,26 +61,27 @@ impl<'a> Quiescence<'a> {
         }
     }
 
-    /// Reads the ends, and returns an open transaction. Adds a line for each one that it aborts.
-    pub(super) async fn look(&mut self, lines: &mut Vec<Line>) -> Result<Obstacle, Error> {
+    /// Reads the log ends, and describes an open transaction or a new write, if any. If a role
+    /// fences the topics, it aborts transactions after the grace period, and adds a line for each.
+    pub(super) async fn look/*>check*/(&mut self, lines: &mut Vec<Line>) -> Result<Obstacle, Error> {
         sleep_until(self.next_look).await;
         let side = self.cluster.side;
-        // Transactions come first: once one has ended, its markers are within the ends.
+        // Read the transactions first: once one has ended, its markers lie below the log ends.
         let open = self.transactions().await?;
         let written = self.written_since_look().await?;
-        if let Some((id, at)) = open.first() {
+        if let Some((id, partition)) = open.first() {
             if self.barrier == Barrier::Role && self.started.elapsed() >= PATIENCE {
                 self.abort(&open, lines).await?;
             }
             return Ok(Some(format!(
-                "transaction '{id}' is open in {at} at the {side}. Stop its producer"
+                "transaction '{id}' is open in {partition} at the {side}. Stop its producer"
             )));
         }
         Ok(written)
     }
 
-    /// Reads the ends, and names one that has moved.
-    pub(super) async fn written_since_look(&mut self) -> Result<Obstacle, Error> {
+    /// Reads the log ends, and returns an obstacle if they have changed since the previous read.
+    pub(super) async fn written_since_look/*>check_for_writes*/(&mut self) -> Result<Obstacle, Error> {
         self.ends_checked = Instant::now();
         let ends = self.cluster.log_ends(self.records).await?;
         if ends == self.ends {
@@ -83,12 +89,13 @@ impl<'a> Quiescence<'a> {
         }
         let before = std::mem::replace(&mut self.ends, ends);
         self.ends_since = Instant::now();
+        // The first read has nothing to compare with.
         if before.is_empty() {
             return Ok(None);
         }
-        let mut both = self.ends.keys().chain(before.keys());
-        self.moved = both
-            .find(|at| before.get(*at) != self.ends.get(*at))
+        let mut partitions = self.ends.keys().chain(before.keys());
+        self.moved = partitions
+            .find(|partition| before.get(*partition) != self.ends.get(*partition))
             .cloned();
         let side = self.cluster.side;
         Ok(self
@@ -96,15 +103,16 @@ impl<'a> Quiescence<'a> {
             .or_else(|| Some(format!("the {side} is still being written to"))))
     }
 
-    /// Why the ends of the last look may not be final.
-    pub(super) fn unrested(&self) -> Obstacle {
+    /// Returns an obstacle until the log ends have been unchanged for the grace period. Topics that
+    /// a role fences don't need that.
+    pub(super) fn unrested/*>quiet_period_obstacle*/(&self) -> Obstacle {
         if self.barrier == Barrier::Role || self.ends_checked >= self.ends_since + PATIENCE {
             return None;
         }
         let side = self.cluster.side;
         Some(match &self.moved {
-            Some(at) => format!(
-                "the end of {at} at the {side} has not stayed the same for {PATIENCE:?}. Stop the \
+            Some(partition) => format!(
+                "the end of {partition} at the {side} has not stayed the same for {PATIENCE:?}. Stop the \
                  producers that no fence binds, such as super users"
             ),
             None => format!(
@@ -114,21 +122,22 @@ impl<'a> Quiescence<'a> {
         })
     }
 
-    /// Delays the next look until the ends can have rested.
-    pub(super) fn rest_before_next_look(&mut self) {
+    /// Delays the next check until the log ends can have been unchanged for the grace period.
+    pub(super) fn rest_before_next_look/*>delay_next_check*/(&mut self) {
         self.next_look = self.ends_since + PATIENCE;
     }
 
-    /// The open transactions that name one of the topics, each with such a partition.
-    async fn transactions(&self) -> Result<Vec<(String, TopicPartition)>, Error> {
+    /// Lists the ids of the open transactions that include one of the topics, each with one such
+    /// partition.
+    async fn transactions/*>open_transactions*/(&self) -> Result<Vec<(String, TopicPartition)>, Error> {
         let cluster = self.cluster;
         let listed = cluster
             .client
             .list_transactions(&OPEN_STATES.map(str::to_owned))
             .await;
         let listed = listed.map_err(|error| cluster.failed("list the transactions", error))?;
-        let calls = listed.into_iter().map(|one| async move {
-            let named = match cluster.client.describe_transaction(&one.id).await {
+        let calls = listed.into_iter().map(|transaction| async move {
+            let partitions = match cluster.client.describe_transaction(&transaction.id).await {
                 Ok(described) if OPEN_STATES.contains(&described.state.as_str()) => {
                     described.partitions
                 }
@@ -137,32 +146,33 @@ impl<'a> Quiescence<'a> {
                 }
                 _ => Vec::new(),
             };
-            let is_ours =
-                |at: &TopicPartition| self.records.iter().any(|record| record.name() == at.topic);
-            Ok(named.into_iter().find(is_ours).map(|at| (one.id, at)))
+            let is_fenced =
+                |partition: &TopicPartition| self.records.iter().any(|record| record.name() == partition.topic);
+            Ok(partitions.into_iter().find(is_fenced).map(|partition| (transaction.id, partition)))
         });
         Ok(all(calls).await?.into_iter().flatten().collect())
     }
 
-    /// The coordinator aborts each in all its partitions, and its producer is told so.
-    async fn abort(
+    /// Aborts the transactions by fencing their transactional ids, and adds a line for each. The
+    /// coordinator aborts each in all its partitions, and its producer gets an error.
+    async fn abort/*>abort_transactions*/(
         &self,
         open: &[(String, TopicPartition)],
         lines: &mut Vec<Line>,
     ) -> Result<(), Error> {
         let cluster = self.cluster;
-        let calls = open.iter().map(|(id, at)| async move {
-            Ok((id, at, cluster.client.fence_transactional_id(id).await))
+        let calls = open.iter().map(|(id, partition)| async move {
+            Ok((id, partition, cluster.client.fence_transactional_id(id).await))
         });
         let mut outcome = Ok(());
-        for (id, at, fenced) in all(calls).await? {
+        for (id, partition, fenced) in all(calls).await? {
             let text = format!(
                 "aborted the open transaction '{id}' at the {}",
                 cluster.side
             );
             match fenced {
                 Ok(()) => lines.push(Line {
-                    topic: at.topic.clone(),
+                    topic: partition.topic.clone(),
                     text,
                 }),
                 Err(error) => outcome = Err(cluster.failed("abort an open transaction", error)),

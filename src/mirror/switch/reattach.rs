@@ -1,4 +1,4 @@
-//! Joins two clusters again after one of them has got a new id, as `corelog log recover` gives it.
+//! Pairs two clusters again after `corelog log recover` has given one of them a new cluster id.
 //!
 //! The topics keep their ids, which proves that they are the same. A recovered cluster may have
 //! lost its last records, so each mirror is compared with the log that it will follow.
@@ -14,12 +14,15 @@ use crate::comparison::{check_history, offsets, replaced_topic};
 use crate::record::{Record, those};
 use crate::{Error, Kind, Sides, pair};
 
-/// The command `mirror reattach`.
+/// The command `mirror reattach`, which records the new id of a recovered cluster in the other
+/// cluster's topics.
 pub struct Reattach {
     pub sides: Sides,
 }
 
 impl Reattach {
+    /// Verifies the matching topics, and lists the cluster ids to replace. It changes nothing.
+    ///
     /// # Errors
     /// `Refused` if the source has other topics, or a mirror has records that its source has lost.
     pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
@@ -55,8 +58,10 @@ impl Reattach {
         })
     }
 
+    /// Stores the new cluster ids in both clusters, and returns the lines to print.
+    ///
     /// # Errors
-    /// Those of [`Reattach::plan`]; or another command has changed a topic since the plan.
+    /// The errors of [`Reattach::plan`], or if another command has changed a topic since the plan.
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
         let sides = &self.sides;
         let [at_destination, at_source] = self.detached(&plan.records).await?;
@@ -81,8 +86,9 @@ impl Reattach {
             .collect())
     }
 
-    /// The records that name the other cluster by an old id: the destination's, and the source's.
-    async fn detached(&self, records: &[Record]) -> Result<[Vec<Record>; 2], Error> {
+    /// Returns the topic records that have an outdated id of the other cluster: first the
+    /// destination's, then the source's. Fails if their topics or logs don't match.
+    async fn detached/*>find_detached*/(&self, records: &[Record]) -> Result<[Vec<Record>; 2], Error> {
         let sides = &self.sides;
         let source = Cluster::source(&sides.source);
         let destination = Cluster::destination(&sides.destination);
@@ -99,9 +105,9 @@ impl Reattach {
         );
         let mut at_source = Fence::of(sides).twins(records).await?;
         // The source's record may be about a third cluster.
-        at_source.retain(|twin| {
-            twin.topic.target.source == ids[twin.name()]
-                && twin.note.source_cluster != sides.destination_cluster
+        at_source.retain(|source_record| {
+            source_record.topic.target.source == ids[source_record.name()]
+                && source_record.note.source_cluster != sides.destination_cluster
         });
         let at_destination = those(records, |record| {
             record.note.source_cluster != sides.source_cluster
@@ -112,7 +118,8 @@ impl Reattach {
         Ok([at_destination, at_source])
     }
 
-    /// Refuses unless the logs of `primary` continue the mirrors among the records of `standby`.
+    /// Fails with `Refused` if a mirror among the standby's `records` has data that `primary`
+    /// lacks.
     async fn check_logs(
         &self,
         standby: Cluster<'_>,
@@ -123,14 +130,14 @@ impl Reattach {
         if mirrors.is_empty() {
             return Ok(());
         }
-        let standings = standby.standings(&mirrors).await?;
+        let statuses = standby.standings(&mirrors).await?;
         let ends = primary.log_ends(&mirrors).await?;
-        let mut losses = Vec::from_iter(standings.iter().filter_map(|(at, standing)| {
-            let range = offsets(ends.get(at).copied().unwrap_or_default(), standing.end)?;
-            Some(format!("{at}: the {} has lost {range}", primary.side))
+        let mut losses = Vec::from_iter(statuses.iter().filter_map(|(partition, status)| {
+            let range = offsets(ends.get(partition).copied().unwrap_or_default(), status.end)?;
+            Some(format!("{partition}: the {} has lost {range}", primary.side))
         }));
         if losses.is_empty() {
-            match check_history(&self.sides, &standings).await {
+            match check_history(&self.sides, &statuses).await {
                 Err(Error {
                     kind: Kind::Refused,
                     context,
@@ -138,13 +145,13 @@ impl Reattach {
                 outcome => return outcome,
             }
         }
-        let why = format!(
+        let message = format!(
             "the {0} has records that the {1} lacks\n{2}\nTo keep them, run 'corelog mirror failover' against the {0}. Other topics can be reattached by name.",
             standby.side,
             primary.side,
             losses.join("\n")
         );
-        Err(Error::new(Kind::Refused, why))
+        Err(Error::new(Kind::Refused, message))
     }
 }
 

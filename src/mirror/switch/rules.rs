@@ -1,4 +1,4 @@
-//! The decisions of the commands, without I/O.
+//! The decisions of the switch commands, without I/O.
 
 use corelog_base::{MirrorStanding, Role};
 
@@ -7,7 +7,8 @@ use crate::record::Record;
 use crate::wait::Obstacle;
 use crate::{Error, Kind, Step};
 
-/// Refuses a record that belongs to another source, or that another cluster has taken over.
+/// Fails with `Refused` if the topic belongs to another source, or a promotion in another cluster
+/// has fenced it.
 pub(super) fn check_owner(record: &Record, source_cluster: &str) -> Result<(), Error> {
     let recorded = &record.note.source_cluster;
     if recorded != source_cluster {
@@ -16,14 +17,14 @@ pub(super) fn check_owner(record: &Record, source_cluster: &str) -> Result<(), E
         )));
     }
     match (&record.note.fenced_by, record.role()) {
-        (Some(by), Role::Fenced) => Err(record.refusal(format_args!(
-            "a promotion in the cluster {by} has fenced it. Run the command there. If that cluster is gone, use 'corelog mirror failover'"
+        (Some(cluster_id), Role::Fenced) => Err(record.refusal(format_args!(
+            "a promotion in the cluster {cluster_id} has fenced it. Run the command there. If that cluster is gone, use 'corelog mirror failover'"
         ))),
         _ => Ok(()),
     }
 }
 
-/// Whether a promotion has work to do.
+/// Returns whether a promotion has work to do on the topic. Fails if its state allows none.
 pub(super) fn needs_promotion(record: &Record, reverse: bool) -> Result<bool, Error> {
     match record.state() {
         (_, Step::FailingBack) => Err(record.refusal("a failback has started. Finish it with 'corelog mirror failback'")),
@@ -34,7 +35,8 @@ pub(super) fn needs_promotion(record: &Record, reverse: bool) -> Result<bool, Er
     }
 }
 
-/// Whether a failback has yet to stop this cluster's writes, or to see them arrive.
+/// Returns whether a failback has yet to fence the topic, or to wait for its records to reach the
+/// source. Fails if its state allows no failback.
 pub(super) fn needs_failback(record: &Record, new_offsets: bool) -> Result<bool, Error> {
     match record.state() {
         (_, Step::Promoting) => Err(record.refusal("a promotion has started. Finish it with 'corelog mirror promote'")),
@@ -44,30 +46,30 @@ pub(super) fn needs_failback(record: &Record, new_offsets: bool) -> Result<bool,
     }
 }
 
-/// A failback gives way to a failover.
-pub(super) fn check_not_reopened(before: &Record, now: &Record) -> Result<(), Error> {
-    if before.role() != Role::Writable && now.role() == Role::Writable {
-        Err(now.refusal("another command has made it writable, so the failback has ended"))
+/// Fails if another command has made the topic writable again. A failback yields to a failover.
+pub(super) fn check_not_reopened(before: &Record, after: &Record) -> Result<(), Error> {
+    if before.role() != Role::Writable && after.role() == Role::Writable {
+        Err(after.refusal("another command has made it writable, so the failback has ended"))
     } else {
         Ok(())
     }
 }
 
-/// What a failover gives up of a mirror, as far as its last report knows.
-pub(super) fn loss(standing: &MirrorStanding) -> String {
-    let end = standing.end;
-    let seen = standing
+/// Describes the offsets that a failover of this partition loses, according to its last report.
+pub(super) fn loss/*>describe_loss*/(status: &MirrorStanding) -> String {
+    let end = status.end;
+    let source_end = status
         .report
         .as_ref()
         .and_then(|(report, _)| report.source_end);
-    match seen.and_then(|seen| offsets(end, seen)) {
+    match source_end.and_then(|source_end| offsets(end, source_end)) {
         Some(range) => format!("{range} of the source are lost, and any later ones"),
         None => format!("any records of the source from offset {end} on are lost"),
     }
 }
 
-/// Says that a topic is writable already.
-pub(super) fn already(record: &Record, text: &str) -> String {
+/// Returns `text`, with a hint at `mirror end-reverse` if the topic is still mirrored in reverse.
+pub(super) fn already/*>with_reverse_hint*/(record: &Record, text: &str) -> String {
     if record.is_reversed() {
         format!("{text}. Its records still go back: 'corelog mirror end-reverse' ends that")
     } else {
@@ -75,6 +77,7 @@ pub(super) fn already(record: &Record, text: &str) -> String {
     }
 }
 
-pub(super) fn refuse(obstacle: Obstacle) -> Result<(), Error> {
-    obstacle.map_or(Ok(()), |why| Err(Error::new(Kind::Refused, why)))
+/// Turns an obstacle, if there is one, into a `Refused` error.
+pub(super) fn refuse/*>refuse_on_obstacle*/(obstacle: Obstacle) -> Result<(), Error> {
+    obstacle.map_or(Ok(()), |reason| Err(Error::new(Kind::Refused, reason)))
 }

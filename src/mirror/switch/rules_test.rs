@@ -1,4 +1,4 @@
-//! The decisions of the commands.
+//! Tests the decisions of the switch commands.
 
 use std::time::Duration;
 
@@ -35,29 +35,29 @@ fn record(role: Role, step: Step) -> Record {
 
 #[test]
 fn a_command_goes_on_from_its_own_steps_and_refuses_the_others() {
-    // Then: promote, promote --reverse, failback, failback --new-offsets.
+    // The expected results are for promote, promote --reverse, failback and failback --new-offsets.
     let work = Some(true);
     let done = Some(false);
-    let no = None;
+    let refused = None;
     let cases = [
         (Role::Mirror, Step::None, [work, work, done, done]),
-        (Role::Mirror, Step::Promoting, [work, work, no, no]),
+        (Role::Mirror, Step::Promoting, [work, work, refused, refused]),
         (Role::Mirror, Step::Lifting, [work, work, done, done]),
-        (Role::Mirror, Step::FailingBack, [no, no, done, done]),
-        (Role::Writable, Step::None, [done, work, no, work]),
-        (Role::Writable, Step::Promoting, [no, work, no, no]),
-        (Role::Fenced, Step::FailingBack, [no, no, no, work]),
-        (Role::Fenced, Step::None, [no, no, done, done]),
+        (Role::Mirror, Step::FailingBack, [refused, refused, done, done]),
+        (Role::Writable, Step::None, [done, work, refused, work]),
+        (Role::Writable, Step::Promoting, [refused, work, refused, refused]),
+        (Role::Fenced, Step::FailingBack, [refused, refused, refused, work]),
+        (Role::Fenced, Step::None, [refused, refused, done, done]),
     ];
     for (role, step, expected) in cases {
         let record = record(role, step);
-        let found = [
+        let results = [
             needs_promotion(&record, false),
             needs_promotion(&record, true),
             needs_failback(&record, false),
             needs_failback(&record, true),
         ];
-        assert_eq!(found.map(Result::ok), expected, "{role:?} {step:?}");
+        assert_eq!(results.map(Result::ok), expected, "{role:?} {step:?}");
     }
 }
 
@@ -70,7 +70,8 @@ fn a_topic_of_another_cluster_is_refused() {
     assert!(check_owner(&record, "a").is_err());
 }
 
-fn reported(state: CopyState, lag_seconds: u64, age_seconds: u64) -> MirrorStanding {
+/// Returns the status of a mirror that ends at offset 7, and whose source was seen to end at 9.
+fn reported/*>status_with_report*/(state: CopyState, lag_seconds: u64, age_seconds: u64) -> MirrorStanding {
     let report = MirrorReport {
         state,
         source_end: Some(Offset(9)),

@@ -1,4 +1,4 @@
-//! Lifts the fence at a source, without the destination that has its record.
+//! Lifts the fence at a source, without contacting the destination that has recorded it.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,13 @@ use crate::record::Record;
 use crate::wait::{Obstacle, Wait};
 use crate::{Error, Kind, Selection, Step};
 
-const CONSEQUENCE: &str = "will take writes at the source. It lacks the records and group offsets that have not come back, and the destination is not fenced";
-const OUTCOME: &str = "its fence is lifted. Keep producers away from the destination. Once that is back, 'corelog mirror failback --new-offsets' brings its remaining records";
+/// The plan's text for each fenced topic.
+const CONSEQUENCE/*>PLAN_MESSAGE*/: &str = "will take writes at the source. It lacks the records and group offsets that have not come back, and the destination is not fenced";
+/// The text for each topic whose fence was lifted.
+const OUTCOME/*>LIFTED_MESSAGE*/: &str = "its fence is lifted. Keep producers away from the destination. Once that is back, 'corelog mirror failback --new-offsets' brings its remaining records";
 
-/// The command `mirror unfence`.
+/// The command `mirror unfence`, which lets a source accept writes again while its destination is
+/// unavailable.
 pub struct Unfence {
     pub source: Client,
     /// The principals that stay denied. Kafka doesn't store who has created an ACL, so an
@@ -27,16 +30,20 @@ pub struct Unfence {
 /// The fences that [`Unfence`] has found. It lifts no others.
 #[derive(Default)]
 pub struct UnfencePlan {
+    /// The description of the plan for the operator.
     pub lines: Vec<Line>,
-    /// The fences in Kafka.
+    /// The deny ACLs to delete, at a Kafka source.
     denials: Vec<Acl>,
-    /// The fences in corelog.
+    /// The fenced topics to make writable, at a corelog source.
     records: Vec<Record>,
 }
 
 impl Unfence {
+    /// Finds the fences of the matching topics. It changes nothing.
+    ///
     /// # Errors
-    /// `Refused` if a pattern matches no topic, or a topic is a mirror; what the source refuses.
+    /// `Refused` if a pattern matches no topic, or a topic is a mirror. `Client` if a request
+    /// fails.
     pub async fn plan(&self, patterns: &[String]) -> Result<UnfencePlan, Error> {
         let selection = Selection::parse(patterns)?;
         let source = Cluster::source(&self.source);
@@ -67,9 +74,9 @@ impl Unfence {
         // The fence of a deleted topic stays in Kafka, and can be lifted too.
         topics.extend(&fenced);
         if let Some(pattern) = selection.unmatched(&topics).first() {
-            let why =
+            let message =
                 format!("'{pattern}' matches no topic that this user may describe at the source");
-            return Err(Error::new(Kind::Refused, why));
+            return Err(Error::new(Kind::Refused, message));
         }
         let summary = |topic| {
             line(
@@ -86,25 +93,26 @@ impl Unfence {
         Ok(plan)
     }
 
-    /// Returns once the leaders take writes.
+    /// Lifts the plan's fences, waits until the leaders accept writes, and returns the lines to
+    /// print.
     ///
     /// # Errors
-    /// What the source refuses; `TimedOut` if a leader keeps its fence.
+    /// `Client` if a request fails. `TimedOut` if a leader keeps its fence.
     pub async fn run(&self, mut plan: UnfencePlan) -> Result<Vec<Line>, Error> {
         let source = Cluster::source(&self.source);
-        let mut wait = Wait::for_brokers();
+        let mut poller = Wait::for_brokers();
         if !plan.records.is_empty() {
             let lift = |record: &mut Record| record.enter(Role::Writable, Step::None);
             source.change(&mut plan.records, lift).await?;
-            source.await_roles(&plan.records, &mut wait).await?;
+            source.await_roles(&plan.records, &mut poller).await?;
         }
         for denials in plan.denials.chunks(ACLS_PER_REQUEST_MAX) {
             let outcomes = self.source.delete_acls(denials).await;
-            let outcome = outcomes.and_then(|each| each.into_iter().collect::<Result<(), _>>());
-            let what = "delete the fence's ACLs, which needs Alter on the cluster,";
-            outcome.map_err(|error| source.failed(what, error))?;
+            let outcome = outcomes.and_then(|results| results.into_iter().collect::<Result<(), _>>());
+            let action = "delete the fence's ACLs, which needs Alter on the cluster,";
+            outcome.map_err(|error| source.failed(action, error))?;
         }
-        while !plan.denials.is_empty() && wait.goes_on(plan.remaining_denial(source)).await? {}
+        while !plan.denials.is_empty() && poller.goes_on(plan.remaining_denial(source)).await? {}
         Ok(plan
             .topics()
             .into_iter()
@@ -114,7 +122,9 @@ impl Unfence {
 }
 
 impl UnfencePlan {
-    fn add_role(&mut self, record: Record) -> Result<(), Error> {
+    /// Adds a corelog topic if a promotion has fenced it. Fails if it is read-only for another
+    /// reason.
+    fn add_role/*>add_fenced_topic*/(&mut self, record: Record) -> Result<(), Error> {
         match record.role() {
             Role::Writable => {}
             Role::Fenced if record.note.fenced_by.is_some() => self.records.push(record),
@@ -123,6 +133,8 @@ impl UnfencePlan {
         Ok(())
     }
 
+    /// Adds the ACLs on the selected topics that have the form of a fence, except for the
+    /// principals in `keep`.
     fn add_denials(
         &mut self,
         mut acls: BTreeSet<Acl>,
@@ -134,14 +146,14 @@ impl UnfencePlan {
                 && selection.matches(&acl.name)
                 && *acl == denial(&acl.name, &acl.principal)
         });
-        // A mistyped principal must not cost the ACL that it was to keep.
+        // A typo in --keep must not delete the ACL that it was meant to keep.
         if let Some(unknown) = keep
             .iter()
             .find(|kept| acls.iter().all(|acl| acl.principal != **kept))
         {
-            let why =
+            let message =
                 format!("--keep names {unknown}, but no such ACL denies it Write on these topics");
-            return Err(Error::new(Kind::Refused, why));
+            return Err(Error::new(Kind::Refused, message));
         }
         for acl in acls
             .into_iter()
@@ -157,13 +169,15 @@ impl UnfencePlan {
         Ok(())
     }
 
-    fn topics(&self) -> BTreeSet<&str> {
+    /// Returns the names of the topics whose fences will be lifted.
+    fn topics/*>fenced_topics*/(&self) -> BTreeSet<&str> {
         let denied = self.denials.iter().map(|acl| acl.name.as_str());
         denied
             .chain(self.records.iter().map(Record::name))
             .collect()
     }
 
+    /// Describes one of the plan's ACLs that a leader still lists, if any.
     async fn remaining_denial(&self, source: Cluster<'_>) -> Result<Obstacle, Error> {
         let listings = acls_of_leaders(source, &Vec::from_iter(self.topics())).await?;
         let is_listed = |acl: &&Acl| {
@@ -181,7 +195,7 @@ impl UnfencePlan {
     }
 }
 
-fn line(topic: &str, text: &str) -> Line {
+fn line/*>topic_line*/(topic: &str, text: &str) -> Line {
     Line {
         topic: topic.to_owned(),
         text: text.to_owned(),
