@@ -1,5 +1,7 @@
-//! The enumerations of ACLs. Their numbers are Kafka's, and are also stored.
+//! The enums of which an ACL consists. Their numbers are Kafka's wire codes, and are also stored on
+//! disk.
 
+/// Defines an enum with conversions to and from Kafka's wire codes.
 macro_rules! numbered {
     ($(#[$meta:meta])* $name:ident { $($variant:ident = $number:literal,)* }) => {
         $(#[$meta])*
@@ -10,18 +12,20 @@ macro_rules! numbered {
         }
 
         impl $name {
-            /// By number.
+            /// All variants, in the order of their codes.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
+            /// Returns Kafka's wire code.
             pub fn number(self) -> i8 {
                 self as i8
             }
 
-            /// None for a number that is unknown, or that only filters have.
+            /// Converts a wire code. Returns `None` if it is unknown, or valid only in filters.
             pub fn of_number(number: i8) -> Option<Self> {
-                Self::ALL.iter().copied().find(|known| known.number() == number)
+                Self::ALL.iter().copied().find(|variant| variant.number() == number)
             }
 
+            /// Returns the name of the variant, such as `TransactionalId`.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => stringify!($variant),)*
@@ -32,6 +36,7 @@ macro_rules! numbered {
 }
 
 numbered! {
+    /// The type of resource to which an ACL applies.
     ResourceType {
         Topic = 2,
         Group = 3,
@@ -43,6 +48,7 @@ numbered! {
 }
 
 numbered! {
+    /// The operation that an ACL allows or denies.
     AclOperation {
         All = 2,
         Read = 3,
@@ -62,7 +68,7 @@ numbered! {
 }
 
 numbered! {
-    /// How an ACL's name is compared with a resource's. The literal name `*` matches all.
+    /// The way an ACL's name is matched against a resource's. The literal name `*` matches all.
     PatternType {
         Literal = 3,
         Prefixed = 4,
@@ -70,6 +76,7 @@ numbered! {
 }
 
 numbered! {
+    /// Whether an ACL allows or denies its operation.
     Permission {
         Deny = 2,
         Allow = 3,
@@ -77,7 +84,8 @@ numbered! {
 }
 
 impl AclOperation {
-    /// Whether an ACL that allows this operation also allows `other`. An ACL that denies implies nothing.
+    /// Returns whether an ACL that allows this operation implicitly allows `other`. This doesn't
+    /// apply to ACLs that deny.
     pub(crate) fn implies(self, other: Self) -> bool {
         match other {
             Self::Describe => matches!(self, Self::Read | Self::Write | Self::Delete | Self::Alter),

@@ -1,4 +1,5 @@
-//! A [`Caller`] between nodes, from level 6 on. Frozen: a change is a new version beside it.
+//! The wire format of a [`Caller`] between nodes, from feature level 6 on. The format is frozen: a
+//! change needs a new version.
 
 use bytes::Bytes;
 use corelog_base::Principal;
@@ -8,16 +9,18 @@ use crate::codec::aligned;
 use crate::v5::CredentialV1;
 use crate::{Caller, StoredLogin};
 
+/// The wire form of a [`Caller`].
 #[derive(Archive, Serialize, Deserialize)]
 struct CallerV1 {
-    /// Without `User:`.
+    /// The principal's name, without `User:`.
     name: String,
     address: String,
     needs_no_acl: bool,
-    /// With whether the password came in the clear.
+    /// The credential with which the client logged in, and whether it sent a cleartext password.
     login: Option<(CredentialV1, bool)>,
 }
 
+/// Encodes a client's identity, so that its request can be forwarded to the controller.
 pub fn encode_caller(caller: &Caller) -> Bytes {
     let login = caller.login.as_ref();
     let archive = rkyv::to_bytes::<rancor::Error>(&CallerV1 {
@@ -32,7 +35,7 @@ pub fn encode_caller(caller: &Caller) -> Bytes {
         .into()
 }
 
-/// None if the bytes are no caller.
+/// Decodes the result of [`encode_caller`]. Returns `None` if the bytes are malformed.
 pub fn decode_caller(archive: &[u8]) -> Option<Caller> {
     let caller = rkyv::from_bytes::<CallerV1, rancor::Error>(&aligned(archive)).ok()?;
     let login = match caller.login {

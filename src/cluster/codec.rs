@@ -1,4 +1,4 @@
-//! Records to bytes and back: the data of one entry of the metadata's log.
+//! Encodes and decodes metadata records. One entry of the metadata log has this layout:
 //!
 //! ```text
 //! u16  format of this container, 1        all integers little-endian
@@ -12,9 +12,10 @@
 //! ...  zeros up to a multiple of 8
 //! ```
 //!
-//! The (kind, version) pair selects a type of `v1` to `v7`, which are frozen. A snapshot is written in
-//! the version that belongs to the cluster's level, so that every node can read it; each other kind in its
-//! newest version. Integrity is the log's matter: every entry has a CRC.
+//! The pair of kind and version selects a frozen type of the modules `v1` to `v7`. A snapshot is
+//! written in the version that matches the cluster's feature level, so that every node can read it.
+//! All other kinds are written in their newest version. There is no checksum here, because the log
+//! has a CRC for every entry.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use rkyv::rancor;
@@ -38,9 +39,12 @@ use crate::v6::{MirrorV1, SnapshotV6};
 use crate::v7::{PairChangeV1, SnapshotV7};
 use crate::{ClusterId, Error, Kind, PolicyRequest};
 
-const FORMAT: u16 = 1;
+/// The version of the container layout, in the first two bytes of an entry.
+const FORMAT/*>CONTAINER_FORMAT*/: u16 = 1;
+/// The size of the container's header and of each record's header. Records are also aligned to it.
 const HEADER_BYTES: usize = 8;
 
+/// The numbers that identify the kinds of records on disk.
 mod kind {
     pub(super) const CLUSTER: u16 = 1;
     pub(super) const NODE: u16 = 2;
@@ -66,37 +70,38 @@ mod kind {
     pub(super) const PAIR: u16 = 22;
 }
 
-/// The data of one entry.
+/// Encodes records as the payload of one metadata log entry.
 ///
 /// # Panics
-/// If there are more than `u16::MAX` records, or one is longer than `u32::MAX`: plans are bounded
-/// far below.
+/// If there are more than `u16::MAX` records, or one exceeds `u32::MAX` bytes. Planned changes are
+/// far smaller.
 pub fn encode(records: &[Record]) -> Bytes {
-    let mut out = BytesMut::new();
-    out.put_u16_le(FORMAT);
-    out.put_u16_le(u16::try_from(records.len()).expect("plans are bounded"));
-    out.put_u32_le(0);
+    let mut payload = BytesMut::new();
+    payload.put_u16_le(FORMAT);
+    payload.put_u16_le(u16::try_from(records.len()).expect("plans are bounded"));
+    payload.put_u32_le(0);
     for record in records {
         let (kind, version, archive) = archive(record);
-        out.put_u16_le(kind);
-        out.put_u16_le(version);
-        out.put_u32_le(u32::try_from(archive.len()).expect("plans are bounded"));
-        out.extend_from_slice(&archive);
-        let padded = out.len().next_multiple_of(HEADER_BYTES);
-        out.resize(padded, 0);
+        payload.put_u16_le(kind);
+        payload.put_u16_le(version);
+        payload.put_u32_le(u32::try_from(archive.len()).expect("plans are bounded"));
+        payload.extend_from_slice(&archive);
+        let padded = payload.len().next_multiple_of(HEADER_BYTES);
+        payload.resize(padded, 0);
     }
-    out.freeze()
+    payload.freeze()
 }
 
-/// Writing to memory fails only if lengths overflow 32 bits, which plans rule out.
+/// Serializes a value with rkyv. This fails only if a length overflows 32 bits, which the limits on
+/// planned changes rule out.
 macro_rules! bytes {
     ($value:expr) => {
         rkyv::to_bytes::<rancor::Error>($value).expect("a bounded value is archived")
     };
 }
 
-/// Its kind, the version of this kind, and the bytes.
-fn archive(record: &Record) -> (u16, u16, AlignedVec) {
+/// Serializes one record. Returns its kind, the version of that kind, and the bytes.
+fn archive/*>archive_record*/(record: &Record) -> (u16, u16, AlignedVec) {
     match record {
         Record::Cluster(id) => (kind::CLUSTER, 1, bytes!(&ClusterV1 { id: id.0 })),
         Record::Node(node) => (kind::NODE, 2, bytes!(&NodeV2::from(node))),
@@ -143,7 +148,7 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
             (kind::TOPIC_PINNED, 1, bytes!(&pinned))
         }
         Record::NodeFile(file) => (kind::NODE_FILE, 1, bytes!(&NodeFileV1::from(file))),
-        Record::ClusterSettings(all) => (kind::CLUSTER_SETTINGS, 1, bytes!(&SettingsV1::new(all))),
+        Record::ClusterSettings(values) => (kind::CLUSTER_SETTINGS, 1, bytes!(&SettingsV1::new(values))),
         Record::ProducerIds { next } => {
             let next = ProducerIdsV1 { next: *next };
             (kind::PRODUCER_IDS, 1, bytes!(&next))
@@ -153,13 +158,14 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
             let level = *level;
             (kind::FEATURE, 1, bytes!(&FeatureV1 { name, level }))
         }
-        Record::Snapshot(image) => archive_snapshot(image),
+        Record::Snapshot(snapshot) => archive_snapshot(snapshot),
         Record::Mirror(topic, target) => (kind::MIRROR, 1, bytes!(&MirrorV1::new(*topic, target))),
         Record::Pair(change) => (kind::PAIR, 1, bytes!(&PairChangeV1::from(change.clone()))),
         Record::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
     }
 }
 
+/// Serializes a config change like [`archive`]. Group configs have their own record kind.
 fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
     match &changed.scope {
         ConfigScope::Group(group) => {
@@ -173,34 +179,32 @@ fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
     }
 }
 
-fn archive_snapshot(image: &Snapshot) -> (u16, u16, AlignedVec) {
-    match image.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
-        LEVEL_OF_MIRROR_FACTS.. => (kind::SNAPSHOT, 7, bytes!(&SnapshotV7::from(image))),
-        LEVEL_OF_MIRRORS.. => (kind::SNAPSHOT, 6, bytes!(&SnapshotV6::from(image))),
-        LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 5, bytes!(&SnapshotV5::from(image))),
-        LEVEL_OF_MOVES.. => (kind::SNAPSHOT, 3, bytes!(&SnapshotV3::from(image))),
-        _ => (kind::SNAPSHOT, 2, bytes!(&SnapshotV2::from(image))),
+/// Serializes a snapshot like [`archive`], in the newest version that its feature level allows.
+fn archive_snapshot(snapshot: &Snapshot) -> (u16, u16, AlignedVec) {
+    match snapshot.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
+        LEVEL_OF_MIRROR_FACTS.. => (kind::SNAPSHOT, 7, bytes!(&SnapshotV7::from(snapshot))),
+        LEVEL_OF_MIRRORS.. => (kind::SNAPSHOT, 6, bytes!(&SnapshotV6::from(snapshot))),
+        LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 5, bytes!(&SnapshotV5::from(snapshot))),
+        LEVEL_OF_MOVES.. => (kind::SNAPSHOT, 3, bytes!(&SnapshotV3::from(snapshot))),
+        _ => (kind::SNAPSHOT, 2, bytes!(&SnapshotV2::from(snapshot))),
     }
 }
 
-/// The records of one entry.
+/// Decodes the records of one metadata log entry.
 ///
 /// # Errors
-/// `Malformed` if the bytes are no records, or if a newer version of corelog wrote them.
+/// `Malformed` if the bytes are invalid, or were written by a newer version of corelog.
 pub fn decode(data: &[u8]) -> Result<Vec<Record>, Error> {
-    let (head, mut rest) = header(data)?;
-    if head[0] != FORMAT {
-        return Err(malformed(format!(
-            "container format {} is unknown",
-            head[0]
-        )));
+    let ([format, record_count, ..], mut rest) = header(data)?;
+    if format != FORMAT {
+        return Err(malformed(format!("container format {format} is unknown")));
     }
     let mut records = Vec::new();
-    for _ in 0..head[1] {
-        let (head, body) = header(rest)?;
-        let archive_bytes = usize::from(head[2]) | usize::from(head[3]) << 16;
+    for _ in 0..record_count {
+        let ([kind, version, length_low, length_high], body) = header(rest)?;
+        let archive_bytes = usize::from(length_low) | usize::from(length_high) << 16;
         let archive = body.get(..archive_bytes).ok_or_else(truncated)?;
-        records.push(record(head[0], head[1], archive)?);
+        records.push(record(kind, version, archive)?);
         rest = body
             .get(archive_bytes.next_multiple_of(HEADER_BYTES)..)
             .ok_or_else(truncated)?;
@@ -214,8 +218,9 @@ pub fn decode(data: &[u8]) -> Result<Vec<Record>, Error> {
     Ok(records)
 }
 
-/// The four words of a header, and what follows it.
-fn header(data: &[u8]) -> Result<([u16; 4], &[u8]), Error> {
+/// Splits off a header as four little-endian `u16` words, and returns them with the remaining
+/// bytes.
+fn header/*>split_header*/(data: &[u8]) -> Result<([u16; 4], &[u8]), Error> {
     let (head, rest) = data
         .split_first_chunk::<HEADER_BYTES>()
         .ok_or_else(truncated)?;
@@ -223,9 +228,10 @@ fn header(data: &[u8]) -> Result<([u16; 4], &[u8]), Error> {
     Ok(([word(0), word(1), word(2), word(3)], rest))
 }
 
-fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
+/// Decodes the archive of one record, whose type is selected by `kind` and `version`.
+fn record/*>decode_record*/(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
     let aligned = aligned(archive);
-    /// Validated access, then an owned value.
+    /// Validates the archive and deserializes it as the given type.
     macro_rules! value {
         ($type:ty) => {
             rkyv::from_bytes::<$type, rancor::Error>(&aligned)
@@ -291,46 +297,52 @@ fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
     })
 }
 
-/// A request as one node sends it to the controller on another.
+/// Encodes a request to change users, ACLs or quotas, for forwarding to the controller.
 pub fn encode_policy_request(request: &PolicyRequest) -> Bytes {
     bytes!(&PolicyRequestV1::from(request)).into_vec().into()
 }
 
+/// Decodes the result of [`encode_policy_request`].
+///
 /// # Errors
-/// `Malformed` if the bytes are no such request.
+/// `Malformed` if the bytes are invalid.
 pub fn decode_policy_request(archive: &[u8]) -> Result<PolicyRequest, Error> {
     let request = rkyv::from_bytes::<PolicyRequestV1, rancor::Error>(&aligned(archive));
     let request = request.map_err(|error| malformed(format!("a request: {error}")))?;
     request.try_into()
 }
 
-/// The log and the network hand out slices of any alignment.
-pub(crate) fn aligned(archive: &[u8]) -> AlignedVec<16> {
+/// Copies the bytes into a buffer that is aligned for rkyv. Slices from the log or the network may
+/// have any alignment.
+pub(crate) fn aligned/*>copy_aligned*/(archive: &[u8]) -> AlignedVec<16> {
     let mut aligned = AlignedVec::with_capacity(archive.len());
     aligned.extend_from_slice(archive);
     aligned
 }
 
-fn unknown(kind: u16, version: u16) -> Error {
+fn unknown/*>unknown_record_error*/(kind: u16, version: u16) -> Error {
     malformed(format!(
         "a newer version of corelog wrote a record that this one does not know (kind {kind}, \
          version {version}): start the newer one"
     ))
 }
 
-fn feature(FeatureV1 { name, level }: FeatureV1) -> Result<Record, Error> {
+/// Converts a decoded feature to a record, unless [`check_level`] rejects it.
+fn feature/*>checked_feature_record*/(FeatureV1 { name, level }: FeatureV1) -> Result<Record, Error> {
     check_level(&name, level)?;
     Ok(Record::Feature { name, level })
 }
 
-fn snapshot(image: Snapshot) -> Result<Record, Error> {
-    for (name, level) in &image.features {
+/// Wraps a decoded snapshot in a record, unless [`check_level`] rejects one of its features.
+fn snapshot/*>checked_snapshot_record*/(snapshot: Snapshot) -> Result<Record, Error> {
+    for (name, level) in &snapshot.features {
         check_level(name, *level)?;
     }
-    Ok(Record::Snapshot(Box::new(image)))
+    Ok(Record::Snapshot(Box::new(snapshot)))
 }
 
-/// A cluster of a higher level may do what this program knows nothing of.
+/// Rejects a feature level above the highest one that this version supports. Such a cluster may
+/// rely on behaviour that this version lacks.
 fn check_level(feature: &str, level: u16) -> Result<(), Error> {
     if feature != LEVEL_FEATURE || level <= LEVEL {
         return Ok(());
@@ -341,12 +353,13 @@ fn check_level(feature: &str, level: u16) -> Result<(), Error> {
     )))
 }
 
-fn truncated() -> Error {
+fn truncated/*>truncated_error*/() -> Error {
     malformed("metadata ends early".into())
 }
 
-fn malformed(why: String) -> Error {
-    Error::new(Kind::Malformed, why)
+/// Creates an error of the kind `Malformed`.
+fn malformed(message: String) -> Error {
+    Error::new(Kind::Malformed, message)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What is written is read, and nothing else is.
+//! Tests that records survive a round trip, that old formats stay readable, and that invalid bytes
+//! are rejected.
 
 use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
 use corelog_fuzz::{Counting, Fuzz, Seed};
@@ -42,8 +43,8 @@ fn moving() -> Moving {
     }
 }
 
-/// Of a cluster in which nothing of level 3 is yet.
-fn snapshot_2() -> Snapshot {
+/// Returns a snapshot that uses nothing from feature level 3 or above.
+fn snapshot_2/*>level_2_snapshot*/() -> Snapshot {
     match samples().pop() {
         Some(Record::Snapshot(image)) => *image,
         other => panic!("{other:?}"),
@@ -73,7 +74,7 @@ fn node() -> Node {
     }
 }
 
-/// One of each kind.
+/// Returns a record of each kind.
 fn samples() -> Vec<Record> {
     let node = node();
     let topic = TopicCreated {
@@ -111,9 +112,9 @@ fn samples() -> Vec<Record> {
         next_producer: 1000,
         policy: Policy::default(),
     };
-    let mut all = samples_of_level_3(&topic, snapshot.clone());
-    all.extend(samples_of_level_5(snapshot.clone()));
-    all.extend([
+    let mut records = samples_of_level_3(&topic, snapshot.clone());
+    records.extend(samples_of_level_5(snapshot.clone()));
+    records.extend([
         Record::Cluster(ClusterId([3; 16])),
         Record::Node(node),
         Record::Voters(partition(0).replicas),
@@ -135,10 +136,10 @@ fn samples() -> Vec<Record> {
         },
         Record::Snapshot(Box::new(snapshot)),
     ]);
-    all
+    records
 }
 
-/// What the cluster's settings added.
+/// Returns the records of feature level 5 and above.
 fn samples_of_level_5(mut snapshot: Snapshot) -> Vec<Record> {
     let file = NodeFile {
         node: NodeId(1),
@@ -153,16 +154,16 @@ fn samples_of_level_5(mut snapshot: Snapshot) -> Vec<Record> {
     snapshot.pinned = vec![topic];
     let is_pinned = true;
     snapshot.policy = Policy::restore(&policy_changes(), [9, 8, 7, 6]);
-    let mut all = vec![
+    let mut records = vec![
         Record::TopicPinned { topic, is_pinned },
         Record::NodeFile(file),
         Record::ClusterSettings(settings),
         Record::Snapshot(Box::new(snapshot.clone())),
     ];
-    all.extend(samples_of_level_7(snapshot.clone()));
-    all.extend(samples_of_level_6(snapshot));
-    all.extend(policy_changes().into_iter().map(Record::Policy));
-    all
+    records.extend(samples_of_level_7(snapshot.clone()));
+    records.extend(samples_of_level_6(snapshot));
+    records.extend(policy_changes().into_iter().map(Record::Policy));
+    records
 }
 
 fn samples_of_level_6(mut snapshot: Snapshot) -> [Record; 2] {
@@ -218,7 +219,7 @@ fn policy_changes() -> Vec<PolicyChange> {
     ]
 }
 
-/// What changing members added.
+/// Returns the records for membership changes, which feature level 3 added.
 fn samples_of_level_3(topic: &TopicCreated, mut snapshot: Snapshot) -> Vec<Record> {
     let admitted = Admitted {
         node: NodeId(4),
@@ -255,13 +256,13 @@ fn samples_of_level_3(topic: &TopicCreated, mut snapshot: Snapshot) -> Vec<Recor
 
 #[test]
 fn every_kind_is_read_as_it_was_written() {
-    let all = samples();
-    for record in &all {
-        let one = std::slice::from_ref(record);
-        assert_eq!(decode(&encode(one)).expect("it is sound"), one);
+    let records = samples();
+    for record in &records {
+        let single = std::slice::from_ref(record);
+        assert_eq!(decode(&encode(single)).expect("the encoding is valid"), single);
     }
-    assert_eq!(decode(&encode(&all)).expect("it is sound"), all);
-    assert_eq!(decode(&encode(&[])).expect("it is sound"), []);
+    assert_eq!(decode(&encode(&records)).expect("the encoding is valid"), records);
+    assert_eq!(decode(&encode(&[])).expect("the encoding is valid"), []);
 }
 
 #[test]
@@ -287,12 +288,13 @@ fn mutations() {
     fuzz.run("metadata records", &seeds, |bytes| {
         accepted += u64::from(decode(bytes).is_ok());
     });
-    assert!(accepted > seeds.len() as u64, "no mutant is sound");
+    assert!(accepted > seeds.len() as u64, "no mutant is valid");
 }
 
-/// Of the first release: an entry with the record of a node, and one with a snapshot.
+/// An entry with a node record, as the first release wrote it.
 const NODE_V1: &str = "01000100000000000200010028000000612e6578616d706c650000000100000089000000f0ffffff842304\
     00010000006c656674ffffffff";
+/// An entry with a snapshot, as the first release wrote it.
 const SNAPSHOT_V1: &str = "\
     01000100000000000900010078010000612e6578616d706c650000000100000089000000f0ffffff84230400\
     010000006c656674ffffffff0100000000000000070000000000000001000000000000000700000000000000\
@@ -304,7 +306,7 @@ const SNAPSHOT_V1: &str = "\
     03030303030303030303030303000000d8feffff0100000080ffffff01000000a0ffffff01000000b8ffffff\
     01000000bcffffff0100000000000000c8000000000000000800000000000000e803000000000000";
 
-/// As programs of level 2 write it.
+/// An entry with a snapshot, as it is written at feature level 2.
 const SNAPSHOT_V2: &str = "\
     01000100000000000900020020020000612e6578616d706c65612e6578616d706c652e6f726700004f555453\
     494445ff8d000000e9ffffff944a0000612e696e7465726e616c00000100000089000000c4ffffff84230000\
@@ -365,9 +367,9 @@ fn what_a_newer_version_wrote_is_refused_with_what_to_do() {
     for record in samples() {
         let mut bytes = encode(&[record]).to_vec();
         bytes[10] = 99;
-        let why = refused(&bytes);
-        assert!(why.contains("newer version of corelog"), "{why}");
-        assert!(why.contains("start the newer one"), "{why}");
+        let message = refused(&bytes);
+        assert!(message.contains("newer version of corelog"), "{message}");
+        assert!(message.contains("start the newer one"), "{message}");
     }
     let level = Record::Feature {
         name: LEVEL_FEATURE.into(),
@@ -378,8 +380,8 @@ fn what_a_newer_version_wrote_is_refused_with_what_to_do() {
         ..Snapshot::default()
     }));
     for record in [level, snapshot] {
-        let why = refused(&encode(&[record]));
-        assert!(why.contains(&format!("level {}", LEVEL + 1)), "{why}");
-        assert!(why.contains(&format!("up to {LEVEL}")), "{why}");
+        let message = refused(&encode(&[record]));
+        assert!(message.contains(&format!("level {}", LEVEL + 1)), "{message}");
+        assert!(message.contains(&format!("up to {LEVEL}")), "{message}");
     }
 }

@@ -1,47 +1,48 @@
-//! Why a change of the metadata is refused, or bytes are no metadata.
+//! The error for a rejected metadata change, or for metadata that can't be decoded.
 
 use std::fmt;
 
 use crate::acl_terms::ResourceType;
 
-/// What callers branch on. The Kafka listener maps each to one of Kafka's codes.
+/// The category of an [`Error`]. The Kafka listener maps each to a Kafka error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum Kind/*>ErrorKind*/ {
     /// A topic's name is illegal or collides with another one's.
     InvalidTopic,
     TopicExists,
     UnknownTopic,
     /// No topic has this id.
     UnknownTopicId,
-    /// A count of partitions is not positive, too large, or no increase.
+    /// A partition count is not positive, is too large, or is not an increase.
     InvalidPartitions,
     InvalidReplicationFactor,
     InvalidReplicaAssignment,
-    /// A configuration's name or value.
+    /// A config's name or value is invalid.
     InvalidConfig,
     /// The request contradicts itself.
     InvalidRequest,
-    /// A bound of this cluster would be exceeded.
+    /// A limit of this cluster would be exceeded.
     PolicyViolation,
-    /// There is no move that could be cancelled.
-    NothingMoves,
+    /// There is no reassignment to cancel.
+    NothingMoves/*>NoReassignmentInProgress*/,
     /// `delete.topic.enable` is false.
     DeletionDisabled,
-    /// The cluster's upgrade is not finalized far enough.
-    LevelTooLow,
-    /// A user's name, iterations, salt or keys.
+    /// The change needs a higher feature level than the cluster has finalized.
+    LevelTooLow/*>FeatureLevelTooLow*/,
+    /// The user name, iteration count, salt or keys of a SCRAM credential are invalid.
     UnacceptableCredential,
     /// The user has no credential for this mechanism.
     UnknownCredential,
-    /// A value is not the one that the request expected.
+    /// A compare-and-set has failed: the current value is not the one that the request expected.
     Conflict,
-    /// The controller's users or ACLs don't allow the client this on a topic, a group or the cluster.
+    /// The controller's users or ACLs deny the client this operation on a topic, a group or the
+    /// cluster.
     Forbidden(ResourceType),
-    /// Bytes that are no metadata of a version known here.
+    /// The bytes are not valid metadata of any supported version.
     Malformed,
 }
 
-/// A refusal: its kind, and a sentence for whoever asked.
+/// A rejected metadata change or a decoding failure, with a message for the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
     pub kind: Kind,

@@ -1,4 +1,5 @@
-//! How well a node suits one more replica of a partition. New partitions and moves choose their nodes by this one order.
+//! Ranks nodes as the location of an additional replica. New partitions and moves use the same
+//! ranking.
 
 use corelog_base::NodeId;
 
@@ -6,43 +7,52 @@ use crate::record::NodeState;
 use crate::space::Fill;
 use crate::{Image, Observed};
 
-/// The smaller, the better. The fields are in the order of the planner's goals: the first three keep the quorum and do
-/// what the operator asks, then come racks, then free space and bytes. The caller decides between equals by counts.
+/// The rank of a node as the location of an additional replica of a partition. Smaller is better.
+///
+/// The fields are compared in the order of the planner's goals. The first three protect the quorum
+/// and follow the operator's requests. Then come racks, and then disk usage. The caller breaks ties
+/// by replica counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Fit {
+pub(crate) struct Fit/*>PlacementRank*/ {
     is_unreachable: bool,
+    /// Whether the node's disk can take no more replicas.
     is_full: bool,
+    /// Whether the node is draining or leaving.
     is_drained: bool,
+    /// The number of the partition's other replicas in the node's rack.
     rack_mates: usize,
     fill: Fill,
 }
 
 impl Fit {
-    /// Of a replica on `node`, whose disk is then so full, with the partition's other replicas on `beside`.
+    /// Ranks `node` for a partition whose other replicas are on `other_replicas`. `fill` is the
+    /// state of the node's disk with the new replica.
     pub(crate) fn new(
         image: &Image,
         observed: &Observed,
-        (node, fill): (NodeId, Fill),
-        beside: &[NodeId],
+        node: NodeId,
+        fill: Fill,
+        other_replicas: &[NodeId],
     ) -> Self {
         Self {
             is_unreachable: !observed.is_reachable(node),
             is_full: fill == Fill::Full,
             is_drained: image.is_drained(node),
-            rack_mates: image.rack_mates(node, beside),
+            rack_mates: image.rack_mates(node, other_replicas),
             fill,
         }
     }
 }
 
 impl Image {
-    /// Whether a node is draining or leaving.
+    /// Returns whether a node is draining or leaving.
     pub fn is_drained(&self, node: NodeId) -> bool {
         let node = self.node(node);
         node.is_some_and(|node| node.state != NodeState::Active)
     }
 
-    /// How many of `others`, apart from `node` itself, are in its rack. A node without a rack is a rack of its own.
+    /// Counts the nodes of `others` that share a rack with `node`, excluding `node` itself. A node
+    /// without a rack shares it with none.
     pub(crate) fn rack_mates(&self, node: NodeId, others: &[NodeId]) -> usize {
         let rack_of = |node: NodeId| self.node(node)?.rack.as_deref();
         let Some(rack) = rack_of(node) else {
@@ -52,15 +62,16 @@ impl Image {
         others.iter().filter(is_mate).count()
     }
 
-    /// Whether replicas on these nodes share a rack although an active node would spread them better.
+    /// Returns whether replicas on `nodes` share a rack although moving one to another active node
+    /// would spread them better.
     pub fn shares_rack_needlessly(&self, nodes: &[NodeId]) -> bool {
-        nodes.iter().any(|from| {
-            let mates = self.rack_mates(*from, nodes);
-            let rest = nodes.iter().copied().filter(|node| node != from);
+        nodes.iter().any(|source| {
+            let mates = self.rack_mates(*source, nodes);
+            let rest = nodes.iter().copied().filter(|node| node != source);
             mates > 0 && {
                 let rest: Vec<NodeId> = rest.collect();
-                let mut others = self.nodes().filter(|to| !nodes.contains(&to.id));
-                others.any(|to| !self.is_drained(to.id) && self.rack_mates(to.id, &rest) < mates)
+                let mut candidates = self.nodes().filter(|candidate| !nodes.contains(&candidate.id));
+                candidates.any(|candidate| !self.is_drained(candidate.id) && self.rack_mates(candidate.id, &rest) < mates)
             }
         })
     }

@@ -1,51 +1,52 @@
-//! What configurations of groups mean.
+//! The typed, effective settings of consumer, share and streams groups.
 
 use std::time::Duration;
 
 use crate::config::{Configs, Layers, ShareStart, group_definition};
 
-/// What the members of one group obey.
+/// The effective settings of one group, for each group protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupSettings {
-    /// Of members of KIP-848.
-    pub consumer_session: Duration,
-    pub consumer_heartbeat: Duration,
+    /// The session timeout in the consumer protocol of KIP-848.
+    pub consumer_session/*>consumer_session_timeout*/: Duration,
+    pub consumer_heartbeat/*>consumer_heartbeat_interval*/: Duration,
     pub share: ShareSettings,
     pub streams: StreamsSettings,
 }
 
-/// What share groups obey.
+/// The effective settings of a share group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShareSettings {
-    pub session: Duration,
-    pub heartbeat: Duration,
-    /// How long a member may hold a record.
-    pub lock: Duration,
-    /// After so many deliveries, a record is given up.
+    pub session/*>session_timeout*/: Duration,
+    pub heartbeat/*>heartbeat_interval*/: Duration,
+    /// The time for which a member may hold an acquired record.
+    pub lock/*>record_lock_duration*/: Duration,
+    /// The maximum number of delivery attempts for a record.
     pub deliveries_max: i16,
-    /// Records of a partition that are under way.
-    pub records_max: u32,
-    pub start: ShareStart,
-    /// Only what is committed is given.
-    pub committed: bool,
+    /// The maximum number of in-flight records per partition.
+    pub records_max/*>in_flight_records_max*/: u32,
+    pub start/*>offset_reset*/: ShareStart,
+    /// Whether the isolation level is `read_committed`.
+    pub committed/*>read_committed*/: bool,
 }
 
-/// What groups of Kafka Streams obey.
+/// The effective settings of a Kafka Streams group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamsSettings {
-    pub session: Duration,
-    pub heartbeat: Duration,
-    /// How long a new group waits for more members.
+    pub session/*>session_timeout*/: Duration,
+    pub heartbeat/*>heartbeat_interval*/: Duration,
+    /// The time that a new group waits for more members before its first assignment.
     pub initial_delay: Duration,
-    /// Standby replicas of each task's state.
-    pub standbys: u32,
-    /// How often members say how far they have restored the state of their tasks.
-    pub offsets_interval: Duration,
-    /// Of the end of its changelogs, in records: so near, a state counts as restored.
-    pub lag_max: i64,
+    /// The number of standby replicas per task.
+    pub standbys/*>standby_replicas*/: u32,
+    /// The interval at which members report how far they have restored the state of their tasks.
+    pub offsets_interval/*>task_offset_interval*/: Duration,
+    /// The changelog lag, in records, up to which a task's state counts as restored.
+    pub lag_max/*>recovery_lag_max*/: i64,
 }
 
 impl GroupSettings {
+    /// Computes the settings of a group on which `configs` are set, with defaults from `layers`.
     pub(crate) fn resolve(configs: &Configs, layers: &Layers<'_>) -> Self {
         let text = |name| layers.topic_value(configs, group_definition(name));
         let number = |name| text(name).parse::<u32>().unwrap_or(0);
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_begins_where_it_is_told() {
+    fn a_group_begins_where_it_is_told/*>offset_reset_strategies_are_parsed*/() {
         let check = |text: &str, seconds: Option<f64>| {
             let back = |s| ShareStart::Back(Duration::from_secs_f64(s));
             assert_eq!(ShareStart::parse(text), seconds.map(back), "{text}");
@@ -89,7 +90,7 @@ mod tests {
         check("by_duration:P1DT2H3M4.5S", Some(93_784.5));
         check("by_duration:P2D", Some(172_800.0));
         check("by_duration:PT0S", Some(0.0));
-        for wrong in [
+        for invalid in [
             "",
             "P1D",
             "by_duration:",
@@ -97,7 +98,7 @@ mod tests {
             "by_duration:PT",
             "by_duration:1h",
         ] {
-            check(wrong, None);
+            check(invalid, None);
         }
         check("by_duration:PT-1H", None);
         assert_eq!(ShareStart::parse("earliest"), Some(ShareStart::Earliest));
@@ -109,16 +110,16 @@ mod tests {
             ("share.auto.offset.reset".to_owned(), "earliest".to_owned()),
             ("consumer.session.timeout.ms".to_owned(), "50000".to_owned()),
         ];
-        let of = |configs: &Configs| GroupSettings::resolve(configs, &Layers::default());
-        let own = of(&set.into());
-        let none = of(&Configs::new());
-        assert_eq!(own.share.start, ShareStart::Earliest);
-        assert_eq!(own.consumer_session, Duration::from_secs(50));
-        assert_eq!(none.consumer_session, Duration::from_secs(45));
+        let resolve = |configs: &Configs| GroupSettings::resolve(configs, &Layers::default());
+        let configured = resolve(&set.into());
+        let defaults = resolve(&Configs::new());
+        assert_eq!(configured.share.start, ShareStart::Earliest);
+        assert_eq!(configured.consumer_session, Duration::from_secs(50));
+        assert_eq!(defaults.consumer_session, Duration::from_secs(45));
         assert_eq!(
-            (none.share.lock, none.share.deliveries_max),
+            (defaults.share.lock, defaults.share.deliveries_max),
             (Duration::from_secs(30), 5)
         );
-        assert!(!none.share.committed);
+        assert!(!defaults.share.committed);
     }
 }

@@ -1,18 +1,19 @@
-//! The cluster's id in the form that Kafka's clients show.
+//! The cluster id, and its text form in Kafka's protocol.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A random UUID, given when the cluster is made. Its text is Kafka's: URL-safe base64, 22
-/// characters, no padding.
+/// The id of a cluster: a random UUID that is assigned when the cluster is formed. As in Kafka, its
+/// text is 22 characters of URL-safe base64 without padding.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ClusterId(pub [u8; 16]);
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const ALPHABET/*>BASE64_URL_ALPHABET*/: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 impl ClusterId {
-    /// Makes a version 4 UUID of random bytes.
+    /// Creates a version 4 UUID from random bytes.
     pub fn from_random(mut bytes: [u8; 16]) -> Self {
+        // Set the UUID's version and variant bits.
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
         bytes[8] = (bytes[8] & 0x3f) | 0x80;
         Self(bytes)
@@ -21,7 +22,8 @@ impl ClusterId {
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Two zero bits more make 130 bits: 21 whole digits and one of 2 bits, moved up by 4.
+        // The 128 bits fill 21 digits of 6 bits. The last digit has the remaining 2 bits, followed
+        // by 4 zero bits.
         let bits = u128::from_be_bytes(self.0);
         let mut text = String::with_capacity(22);
         for digit in 0..21u32 {
@@ -46,6 +48,7 @@ impl FromStr for ClusterId {
             if i < 21 {
                 bits = (bits << 6) | value;
             } else if value & 15 == 0 {
+                // The last digit has only 2 bits of data, and its padding must be zero.
                 bits = (bits << 2) | (value >> 4);
             } else {
                 return Err(());

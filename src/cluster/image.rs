@@ -1,13 +1,13 @@
-//! The metadata as it stands: all records so far, applied.
+//! The metadata image: the state that results from applying all records so far.
 
 mod change;
 mod configs;
 mod cordons;
 mod dead_letters;
 mod describe;
-mod doubts;
+mod doubts/*>config_warnings*/;
 mod enforcement;
-mod files;
+mod files/*>cluster_settings*/;
 mod members;
 mod pairs;
 mod policy;
@@ -35,21 +35,26 @@ use crate::record::{
 };
 use crate::{BrokerSettings, ClusterId, GroupSettings, TopicSettings};
 
-/// A topic, its partitions, and its settings resolved through all layers of configuration.
+/// The metadata of one topic: its partitions, its configs, and the effective settings that follow
+/// from them.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Topic {
+pub struct Topic/*>TopicImage*/ {
     pub id: TopicId,
     pub name: String,
     partitions: Vec<Partition>,
+    /// The configs that are set on the topic itself.
     configs: Configs,
     settings: TopicSettings,
+    /// Whether the replicas were assigned explicitly, which excludes the topic from balancing.
     is_pinned: bool,
+    /// The target role in mirroring, or `None` if the topic has never had one.
     mirror: Option<MirrorTarget>,
+    /// The settings of the source topic, as the mirror process last stored them.
     source_settings: SourceSettings,
 }
 
 impl Topic {
-    /// In order of their indexes.
+    /// Returns the partitions, ordered by index.
     pub fn partitions(&self) -> &[Partition] {
         &self.partitions
     }
@@ -59,17 +64,17 @@ impl Topic {
         self.partitions.get(usize::try_from(index.0).ok()?)
     }
 
-    /// Never 0 and at most [`crate::PARTITIONS_PER_TOPIC_MAX`].
+    /// Returns the number of partitions, from 1 to [`crate::PARTITIONS_PER_TOPIC_MAX`].
     pub fn partition_count(&self) -> u32 {
         u32::try_from(self.partitions.len()).expect("plans bound the partitions of a topic")
     }
 
-    /// How many replicas the first partition has, or gets if that is under way.
-    pub fn replication(&self) -> usize {
+    /// Returns the number of replicas of the first partition, or its target number during a move.
+    pub fn replication/*>replication_factor*/(&self) -> usize {
         self.partitions.first().map_or(0, |p| p.target().len())
     }
 
-    /// What was set on the topic itself.
+    /// Returns the configs that are set on the topic itself, without inherited values.
     pub fn configs(&self) -> &BTreeMap<String, String> {
         &self.configs
     }
@@ -78,56 +83,76 @@ impl Topic {
         &self.settings
     }
 
-    /// None for an ordinary topic, which never had a role.
+    /// Returns the topic's target role in mirroring, or `None` if it has never had one.
     pub fn mirror(&self) -> Option<&MirrorTarget> {
         self.mirror.as_ref()
     }
 
-    /// Whether somebody has named nodes for its partitions.
+    /// Returns whether the replicas were assigned explicitly, which excludes the topic from
+    /// balancing.
     pub fn is_pinned(&self) -> bool {
         self.is_pinned
     }
 
-    /// Whether the planner moves its replicas for racks, disks and even shares.
-    pub fn is_balanced(&self) -> bool {
+    /// Returns whether the planner may move the topic's replicas to balance racks, disks and nodes.
+    pub fn is_balanced/*>allows_balancing*/(&self) -> bool {
         self.settings.balances && !self.is_pinned
     }
 }
 
-/// The cluster's metadata. Every core has its own; a clone shares the topics.
+/// All cluster metadata as of one position in the metadata log. A clone shares the topics with the
+/// original.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Image {
-    /// What this node's own configuration says; no part of the metadata.
+pub struct Image/*>MetadataImage*/ {
+    /// The local node's static configuration. It is not replicated.
     local: Arc<Local>,
-    cluster: Option<ClusterId>,
+    cluster/*>cluster_id*/: Option<ClusterId>,
     nodes: BTreeMap<NodeId, Node>,
+    /// The target voters of the controller quorum.
     voters: Vec<Member>,
+    /// The target non-voting replicas of the metadata group.
     learners: Vec<Member>,
+    /// The nodes that may join and have not registered yet.
     admitted: BTreeMap<NodeId, Admitted>,
-    members_most: u32,
-    /// Follows from nodes and topics.
+    /// The largest number of nodes that the cluster has ever had.
+    members_most/*>peak_node_count*/: u32,
+    /// The replica and leader counts per core, derived from `nodes` and `topics`.
     load: Load,
-    /// Follows from topics: the partitions whose members are changing.
+    /// The partitions with a move in progress, derived from `topics`.
     moving: BTreeSet<(TopicId, PartitionIndex)>,
     topics: BTreeMap<TopicId, Arc<Topic>>,
-    names: BTreeMap<Arc<str>, TopicId>,
-    /// Names with '.' as '_', which must be different too.
-    collisions: BTreeMap<String, TopicId>,
-    brokers: Configs,
-    broker: BTreeMap<NodeId, Configs>,
-    /// Of groups of consumers, by their ids.
-    groups: BTreeMap<String, Configs>,
-    files: BTreeMap<NodeId, NodeFile>,
+    names/*>topic_ids_by_name*/: BTreeMap<Arc<str>, TopicId>,
+    /// The topics by their names with `.` replaced by `_`. These keys must be unique too.
+    collisions/*>topic_ids_by_collision_key*/: BTreeMap<String, TopicId>,
+    /// The dynamic configs for all brokers.
+    brokers/*>broker_defaults*/: Configs,
+    /// The dynamic configs of individual brokers.
+    broker/*>broker_configs*/: BTreeMap<NodeId, Configs>,
+    /// The configs of consumer groups, by group id.
+    groups/*>group_configs*/: BTreeMap<String, Configs>,
+    /// The cluster-wide settings in each node's configuration file, as the node has reported them.
+    files/*>config_files*/: BTreeMap<NodeId, NodeFile>,
+    /// The recorded cluster-wide settings, which replace those in the nodes' files.
     cluster_settings: Option<Configs>,
+    /// The effective settings of the local broker.
     settings: BrokerSettings,
+    /// The finalized level of each feature.
     features: BTreeMap<String, u16>,
+    /// The lowest Raft group id that a new partition may get.
     next_group: GroupId,
+    /// The next unused replica id.
     next_replica: u64,
+    /// The next unused node id.
     next_node: i32,
-    changes: u32,
+    /// The number of membership changes started so far, in partitions and in the metadata group.
+    /// Each takes its epoch from this counter.
+    changes/*>reconfiguration_count*/: u32,
+    /// The epoch of the latest change to `voters` or `learners`.
     members_epoch: u32,
+    /// The first producer id that has not been allocated.
     next_producer: i64,
     partition_count: u64,
+    /// The users, ACLs, quotas and security entries.
     policy: Policy,
     pairs: Arc<Pairs>,
 }
@@ -139,7 +164,7 @@ impl Default for Image {
 }
 
 impl Image {
-    /// Without any record yet.
+    /// Creates an empty image, to which no record has been applied.
     pub fn new(local: Arc<Local>) -> Self {
         let mut image = Self {
             local,
@@ -161,7 +186,7 @@ impl Image {
             cluster_settings: None,
             settings: BrokerSettings::resolve(&Layers::default()),
             features: BTreeMap::new(),
-            // 0 is the metadata's own group, and no replica's id.
+            // Group 0 is the metadata group, and 0 is not a valid replica id.
             next_group: GroupId(1),
             next_replica: 1,
             next_node: 1,
@@ -176,12 +201,12 @@ impl Image {
         image
     }
 
-    /// None until the cluster's first record.
+    /// Returns the cluster id, or `None` before the first record.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster
     }
 
-    /// By id.
+    /// Returns the registered nodes, ordered by id.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values()
     }
@@ -191,39 +216,41 @@ impl Image {
         self.nodes.get(&id)
     }
 
-    /// The replicas of the metadata's group, as the cluster wants them. Empty before they were said.
+    /// Returns the target voters of the controller quorum. Empty until they are recorded.
     pub fn voters(&self) -> &[Member] {
         &self.voters
     }
 
-    /// All other replicas of the metadata's group, as the cluster wants them.
+    /// Returns the target non-voting replicas of the metadata group.
     pub fn learners(&self) -> &[Member] {
         &self.learners
     }
 
-    /// Greater whenever the metadata's group is to have other members. 0 as long as they are the initial ones.
+    /// Returns the epoch of the metadata group's target membership. It is 0 for the initial
+    /// members, and grows with each change.
     pub fn members_epoch(&self) -> u32 {
         self.members_epoch
     }
 
-    /// How often members of partitions or of the metadata's group were to change.
-    pub fn changes(&self) -> u32 {
+    /// Returns the number of membership changes started so far, in partitions and in the metadata
+    /// group.
+    pub fn changes/*>reconfiguration_count*/(&self) -> u32 {
         self.changes
     }
 
-    /// Nodes that may join and have not registered yet.
+    /// Returns the nodes that may join and have not registered yet.
     pub fn admitted(&self) -> impl Iterator<Item = &Admitted> {
         self.admitted.values()
     }
 
-    /// The level of records and of messages between nodes that the cluster has reached: every node knows
-    /// it.
+    /// Returns the cluster's feature level, which determines the records and peer messages in use.
+    /// Every node supports it.
     #[inline]
-    pub fn level(&self) -> u16 {
+    pub fn level/*>feature_level*/(&self) -> u16 {
         self.features.get(LEVEL_FEATURE).copied().unwrap_or(1)
     }
 
-    /// Partitions whose members are changing, with what changes.
+    /// Returns each move in progress, with its topic and partition.
     pub fn moves(&self) -> impl Iterator<Item = (&Topic, &Partition, &Moving)> {
         self.moving.iter().filter_map(|(topic, partition)| {
             let topic = self.topic(*topic)?;
@@ -232,18 +259,18 @@ impl Image {
         })
     }
 
-    /// How many replicas a new partition may have: as many as there are nodes for it, with initial members that have
-    /// not registered yet.
+    /// Returns the highest possible replication factor for a new partition: the number of nodes
+    /// that are not leaving, including initial members that have not registered yet.
     pub fn replicas_max(&self) -> usize {
         self.hosts().count()
     }
 
-    /// How many partitions each core leads and holds.
+    /// Returns the replica and leader counts of each core.
     pub(crate) fn load(&self) -> &Load {
         &self.load
     }
 
-    /// By name.
+    /// Returns all topics, ordered by name.
     pub fn topics(&self) -> impl Iterator<Item = &Topic> {
         self.names.values().filter_map(|id| self.topic(*id))
     }
@@ -258,90 +285,96 @@ impl Image {
         self.names.get(name).and_then(|id| self.topic(*id))
     }
 
-    /// Another topic whose name differs only in '.' and '_'.
-    pub(crate) fn colliding(&self, name: &str) -> Option<&Topic> {
+    /// Returns the topic whose name equals `name` if `.` and `_` count as the same character.
+    pub(crate) fn colliding/*>colliding_topic*/(&self, name: &str) -> Option<&Topic> {
         let id = self.collisions.get(&collision_key(name))?;
         self.topic(*id)
     }
 
-    /// Of all topics.
+    /// Returns the total number of partitions in all topics.
     pub fn partition_count(&self) -> u64 {
         self.partition_count
     }
 
-    /// A topic's settings; those of a topic without configurations if there is none.
-    pub fn settings(&self, topic: TopicId) -> TopicSettings {
+    /// Returns the effective settings of a topic, or the defaults if the topic doesn't exist.
+    pub fn settings/*>topic_settings*/(&self, topic: TopicId) -> TopicSettings {
         match self.topic(topic) {
             Some(topic) => topic.settings.clone(),
             None => TopicSettings::resolve(&Configs::new(), &self.layers()),
         }
     }
 
+    /// Returns the effective settings of the local broker.
     pub fn broker_settings(&self) -> &BrokerSettings {
         &self.settings
     }
 
+    /// Returns the local node's id and static configuration.
     pub fn local(&self) -> &Local {
         &self.local
     }
 
-    /// Set for every broker of the cluster.
-    pub fn brokers_configs(&self) -> &BTreeMap<String, String> {
+    /// Returns the dynamic configs that are set for all brokers.
+    pub fn brokers_configs/*>broker_defaults*/(&self) -> &BTreeMap<String, String> {
         &self.brokers
     }
 
-    /// Set for one broker.
+    /// Returns the dynamic configs that are set for one broker, if any.
     pub fn broker_configs(&self, node: NodeId) -> Option<&BTreeMap<String, String>> {
         self.broker.get(&node)
     }
 
-    /// Set for one group of consumers.
+    /// Returns the configs that are set on a consumer group, if any.
     pub fn group_configs(&self, group: &str) -> Option<&BTreeMap<String, String>> {
         self.groups.get(group)
     }
 
-    /// Groups that have configurations, by their ids.
+    /// Returns the ids of the groups on which configs are set.
     pub fn configured_groups(&self) -> impl Iterator<Item = &str> {
         self.groups.keys().map(String::as_str)
     }
 
-    /// What a group obeys. None if nothing is set for it: then it obeys what all do.
-    pub fn own_group_settings(&self, group: &str) -> Option<GroupSettings> {
+    /// Returns the effective settings of a group, or `None` if it has no configs and uses the
+    /// defaults.
+    pub fn own_group_settings/*>custom_group_settings*/(&self, group: &str) -> Option<GroupSettings> {
         let configs = self.groups.get(group)?;
         Some(GroupSettings::resolve(configs, &self.layers()))
     }
 
-    /// What a group obeys.
+    /// Returns the effective settings of a group.
     pub fn group_settings(&self, group: &str) -> GroupSettings {
-        let own = self.own_group_settings(group);
-        own.unwrap_or(self.settings.each_group)
+        let custom = self.own_group_settings(group);
+        custom.unwrap_or(self.settings.each_group)
     }
 
-    /// Finalised features and their levels.
+    /// Returns the finalized level of each feature.
     pub fn features(&self) -> &BTreeMap<String, u16> {
         &self.features
     }
 
-    /// Every group below was given out; ids are never reused.
+    /// Returns the lowest Raft group id that a new partition may get. Lower ids are never used
+    /// again.
     pub fn next_group(&self) -> GroupId {
         self.next_group
     }
 
-    /// No replica ever had this id, or one above it.
+    /// Returns the next replica id. No replica has ever had this id or a higher one.
     pub fn next_replica(&self) -> u64 {
         self.next_replica
     }
 
-    /// No node ever had this id, or one above it.
+    /// Returns the next node id. No node has ever had this id or a higher one.
     pub(crate) fn next_node(&self) -> NodeId {
         NodeId(self.next_node)
     }
 
-    /// Every producer id below was given out, or may still be.
+    /// Returns the first producer id that has not been allocated. Lower ids are in use, or may
+    /// still be handed out.
     pub fn next_producer(&self) -> i64 {
         self.next_producer
     }
 
+    /// Returns the config layers of the local broker.
     pub(crate) fn layers(&self) -> Layers<'_> {
         Layers {
             broker: self.broker.get(&self.local.node()),
@@ -352,17 +385,17 @@ impl Image {
         }
     }
 
-    /// Applies a committed record.
+    /// Applies a committed record, and returns what it has changed.
     ///
     /// # Panics
-    /// If the record contradicts the image (a topic that is not there, partitions with a gap):
-    /// records are planned against the very image that they change, so that is a bug.
+    /// If the record contradicts the image, for example by an unknown topic or a gap between
+    /// partitions. That is a bug, because each record is planned against the image that it changes.
     pub fn apply(&mut self, record: &Record) -> Change {
         match record {
             Record::Cluster(id) => {
                 assert!(
-                    self.cluster.is_none_or(|known| known == *id),
-                    "one id for ever"
+                    self.cluster.is_none_or(|current| current == *id),
+                    "the cluster id never changes"
                 );
                 self.cluster = Some(*id);
                 Change::Nothing
@@ -423,7 +456,8 @@ impl Image {
         }
     }
 
-    fn insert(&mut self, created: &TopicCreated) {
+    /// Adds a new topic, and updates the indexes and counters.
+    fn insert/*>insert_topic*/(&mut self, created: &TopicCreated) {
         self.count(created.id, 0, &created.partitions);
         let mut configs = created.configs.clone();
         keep_durable(&created.name, &mut configs);
@@ -437,27 +471,29 @@ impl Image {
             mirror: None,
             source_settings: SourceSettings::new(),
         };
-        let taken = self.names.insert(created.name.as_str().into(), created.id);
-        assert!(taken.is_none(), "a name belongs to one topic");
+        let previous = self.names.insert(created.name.as_str().into(), created.id);
+        assert!(previous.is_none(), "a name belongs to one topic");
         self.collisions
             .insert(collision_key(&created.name), created.id);
-        let taken = self.topics.insert(created.id, Arc::new(topic));
-        assert!(taken.is_none(), "an id is never reused");
+        let previous = self.topics.insert(created.id, Arc::new(topic));
+        assert!(previous.is_none(), "an id is never reused");
     }
 
+    /// Appends partitions to an existing topic.
     fn add_partitions(&mut self, id: TopicId, partitions: &[Partition]) {
-        let first = self.topic(id).map(Topic::partition_count);
-        let first = first.expect("partitions are added to a topic");
-        self.count(id, first, partitions);
-        let topic = self.topics.get_mut(&id).expect("it was there");
+        let first_index = self.topic(id).map(Topic::partition_count);
+        let first_index = first_index.expect("partitions are added to a topic");
+        self.count(id, first_index, partitions);
+        let topic = self.topics.get_mut(&id).expect("the topic exists");
         Arc::make_mut(topic)
             .partitions
             .extend_from_slice(partitions);
     }
 
-    /// Takes new partitions into account: their indexes follow each other from `first` on.
-    fn count(&mut self, topic: TopicId, first: u32, partitions: &[Partition]) {
-        for (partition, index) in partitions.iter().zip(first..) {
+    /// Updates the load, the id counters and the set of moves for new partitions. Their indexes
+    /// must be consecutive, starting at `first_index`.
+    fn count/*>account_for_partitions*/(&mut self, topic: TopicId, first_index: u32, partitions: &[Partition]) {
+        for (partition, index) in partitions.iter().zip(first_index..) {
             assert_eq!(i64::from(partition.index.0), i64::from(index), "no gaps");
             self.load.add(partition);
             let after = GroupId(partition.group.0 + 1);
@@ -472,11 +508,12 @@ impl Image {
         self.partition_count += partitions.len() as u64;
     }
 
-    fn remove(&mut self, id: TopicId) -> Change {
+    /// Removes a topic, and updates the indexes and counters.
+    fn remove/*>remove_topic*/(&mut self, id: TopicId) -> Change {
         let topic = self
             .topics
             .remove(&id)
-            .expect("a topic that is there is deleted");
+            .expect("only an existing topic is deleted");
         self.names.remove(topic.name.as_str());
         self.collisions.remove(&collision_key(&topic.name));
         self.partition_count -= topic.partitions.len() as u64;

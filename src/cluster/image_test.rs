@@ -19,8 +19,8 @@ fn a_topic_comes_grows_and_goes() {
     let topic = id(1);
     let change = create(&mut image, topic, &spec("orders", 2));
     assert_eq!(change, Change::TopicCreated { topic });
-    let found = image.topic_named("orders").unwrap();
-    assert_eq!((found.id, found.partition_count()), (topic, 2));
+    let stored = image.topic_named("orders").unwrap();
+    assert_eq!((stored.id, stored.partition_count()), (topic, 2));
     assert_eq!(image.partition_count(), 2);
     let more = NewPartitions {
         topic: "orders".into(),
@@ -30,12 +30,12 @@ fn a_topic_comes_grows_and_goes() {
     let records = plan_add_partitions(&image, &crate::Observed::default(), &more).unwrap();
     let change = apply(&mut image, &records);
     assert_eq!(change, Change::PartitionsAdded { topic });
-    let found = image.topic(topic).unwrap();
-    let indexes: Vec<i32> = found.partitions().iter().map(|p| p.index.0).collect();
+    let stored = image.topic(topic).unwrap();
+    let indexes: Vec<i32> = stored.partitions().iter().map(|p| p.index.0).collect();
     assert_eq!(indexes, [0, 1, 2, 3, 4]);
-    assert!(found.partition(PartitionIndex(5)).is_none());
-    assert!(found.partition(PartitionIndex(-1)).is_none());
-    let groups: Vec<_> = found
+    assert!(stored.partition(PartitionIndex(5)).is_none());
+    assert!(stored.partition(PartitionIndex(-1)).is_none());
+    let groups: Vec<_> = stored
         .partitions()
         .iter()
         .map(|p| (p.index, p.group))
@@ -71,7 +71,7 @@ fn groups_and_replicas_are_numbered_once() {
     let mut groups: Vec<u64> = partitions.iter().map(|p| p.group.0).collect();
     let replicas = partitions.iter().flat_map(|p| &p.replicas);
     let mut ids: Vec<u64> = replicas.map(|r| r.id).collect();
-    // Those of the metadata's replicas count too.
+    // The replicas of the metadata group share the same id space.
     ids.extend(image.voters().iter().map(|voter| voter.id));
     for (numbers, next, expected) in [
         (&mut groups, image.next_group().0, 20),
@@ -106,14 +106,14 @@ fn layers_of_configuration_are_resolved_for_every_topic() {
     let change = configure(&mut image, &topic, "retention.ms", "-1");
     assert_eq!(change, Change::TopicConfigured { topic: id(1) });
     assert_eq!(age(&image), None);
-    // A topic that is not there has what one without configurations would have.
+    // An unknown topic has the default settings.
     assert_eq!(image.settings(id(9)).retention_age, days(1));
     let _ = image.apply(&Record::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Topic(id(1)),
         changes: [("retention.ms".to_owned(), None)].into(),
     }));
     assert_eq!(age(&image), days(1));
-    // Configurations of another node do not count here.
+    // The configs of another node don't apply to this one.
     let _ = image.apply(&Record::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Broker(NodeId(4)),
         changes: [("log.retention.ms".to_owned(), Some("5".to_owned()))].into(),
@@ -137,9 +137,9 @@ fn a_value_that_is_not_legal_any_more_is_passed_over() {
     assert_eq!(image.settings(id(1)).segment_bytes, 1 << 30);
 }
 
-/// As a data directory has it that an earlier version wrote.
+/// A data directory from an earlier version may hold such values.
 #[test]
-fn what_would_be_refused_today_counts_as_it_did_and_is_told() {
+fn what_would_be_refused_today_counts_as_it_did_and_is_told/*>a_legacy_value_stays_in_effect_and_gets_a_warning*/() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
     assert_eq!(image.doubts(), [""; 0]);
@@ -149,8 +149,8 @@ fn what_would_be_refused_today_counts_as_it_did_and_is_told() {
         let _ = image.apply(&Record::ConfigsChanged(ConfigsChanged { scope, changes }));
     };
     let heartbeat = "group.consumer.heartbeat.interval.ms";
-    let all = [("log.retention.ms", "0"), (heartbeat, "60000")];
-    stored(ConfigScope::Brokers, &all);
+    let configs = [("log.retention.ms", "0"), (heartbeat, "60000")];
+    stored(ConfigScope::Brokers, &configs);
     let lags = [
         ("min.compaction.lag.ms", "7"),
         ("max.compaction.lag.ms", "5"),
@@ -161,23 +161,23 @@ fn what_would_be_refused_today_counts_as_it_did_and_is_told() {
     assert_eq!(settings.compaction.lag_max, Some(Duration::from_millis(5)));
     let groups = &image.broker_settings().each_group;
     assert_eq!(groups.consumer_heartbeat, Duration::from_secs(60));
-    let doubts = image.doubts();
-    assert_eq!(doubts.len(), 3, "{doubts:?}");
-    for (doubt, about) in doubts
+    let warnings = image.doubts();
+    assert_eq!(warnings.len(), 3, "{warnings:?}");
+    for (warning, about) in warnings
         .iter()
         .zip(["log.retention.ms", heartbeat, "topic t:"])
     {
-        assert!(doubt.contains(about), "{doubt}");
+        assert!(warning.contains(about), "{warning}");
     }
-    // It hinders no other change.
+    // The legacy values don't block other changes.
     let _ = configure(&mut image, &ConfigResource::Brokers, "log.roll.ms", "9");
     let topic = ConfigResource::Topic("t".into());
     let _ = configure(&mut image, &topic, "segment.ms", "9");
-    // Nor one of a tool that sends all that is set.
-    let mut all = image.brokers_configs().clone();
-    all.insert("log.roll.ms".into(), "10".into());
-    let all: Vec<_> = all.iter().map(|(name, value)| set(name, value)).collect();
-    let records = plan_configs(&image, &ConfigResource::Brokers, &all, true).unwrap();
+    // Nor do they block a tool that sends back all configs that are set.
+    let mut configs = image.brokers_configs().clone();
+    configs.insert("log.roll.ms".into(), "10".into());
+    let configs: Vec<_> = configs.iter().map(|(name, value)| set(name, value)).collect();
+    let records = plan_configs(&image, &ConfigResource::Brokers, &configs, true).unwrap();
     let _ = apply(&mut image, &records);
     let now = image.brokers_configs();
     assert_eq!(
@@ -239,7 +239,7 @@ fn a_snapshot_gives_the_same_image() {
     let _ = create(&mut other, id(7), &spec("other", 1));
     assert_eq!(other.apply(&snapshot), Change::Everything);
     assert_eq!(other, image);
-    // What was given out before stays given out.
+    // Ids that were assigned before the snapshot are not reused.
     assert_eq!(plan_producer_ids(&other).0.start, ids.end);
     let _ = create(&mut other, id(3), &spec("next", 1));
     assert_eq!(
@@ -260,7 +260,7 @@ fn topics_come_by_name() {
 }
 
 #[test]
-#[should_panic(expected = "one id for ever")]
+#[should_panic(expected = "the cluster id never changes")]
 fn another_cluster_id_is_a_bug() {
     let _ = cluster(1).apply(&Record::Cluster(ClusterId([6; 16])));
 }
@@ -305,7 +305,7 @@ fn internal_topics_are_flushed_whatever_others_are() {
     let _ = configure(&mut image, &resource, "durability", "written");
     assert_eq!(image.settings(id(1)).durability, Durability::Memory);
     assert_eq!(image.settings(id(2)).durability, Durability::Disk);
-    // What describes the topic says the same.
+    // The stored configs match the effective settings.
     let topic = image.topic(id(2)).unwrap();
     assert_eq!(topic.configs()["durability"], "disk");
 }

@@ -1,33 +1,37 @@
-//! The cluster's metadata: what topics, partitions, nodes and configurations there are, how that
-//! changes, and what may change.
+//! The cluster metadata: topics, partitions, nodes and configs, and the rules for changing them.
 //!
-//! Everything here is pure: no I/O, no clock, no randomness. A change is planned against an
-//! [`Image`] (the `plan_*` functions, with Kafka's rules), written as [`Record`]s into the log of
-//! the metadata group, and applied to the image of every core once it is committed. Records are
-//! frozen on disk: see [`encode`]. The room also holds the table of configurations
-//! ([`topic_definitions`], [`broker_definitions`]) and what they mean ([`TopicSettings`],
-//! [`BrokerSettings`]).
+//! This crate is pure: it has no I/O, no clock and no randomness. A change goes through three
+//! steps:
 //!
-//! It never finds out by itself who can be reached or how full a disk is: the controller says so ([`Observed`]).
+//! 1. A `plan_*` function validates it against an [`Image`], with Kafka's rules.
+//! 2. The resulting [`Record`]s are appended to the log of the metadata group.
+//! 3. Once they are committed, they are applied to the image that the cores use.
+//!
+//! The format of records on disk is frozen: see [`encode`]. The crate also has the definitions of
+//! configs ([`topic_definitions`], [`broker_definitions`]) and their typed values
+//! ([`TopicSettings`], [`BrokerSettings`]).
+//!
+//! The crate never measures which nodes are reachable or how full their disks are. The controller
+//! passes that in as [`Observed`].
 
 mod acl_terms;
 mod caller_codec;
 mod codec;
 mod config;
 mod error;
-mod fit;
-mod groups;
+mod fit/*>placement_rank*/;
+mod groups/*>group_settings*/;
 mod id;
 mod image;
 mod load;
-mod names;
+mod names/*>topic_names*/;
 mod observed;
 mod placement;
 mod plan;
 mod policy;
 mod record;
 mod settings;
-mod space;
+mod space/*>disk_space*/;
 #[cfg(test)]
 mod testing;
 mod throttle;

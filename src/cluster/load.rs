@@ -1,4 +1,5 @@
-//! How many replicas each core has, and how many partitions it leads, once the moves under way have ended.
+//! Counts the replicas and preferred leaders of each core, as they will be after the moves in
+//! progress.
 
 use std::collections::BTreeMap;
 
@@ -6,63 +7,69 @@ use corelog_base::{CoreId, GroupId, NodeId};
 
 use crate::record::Partition;
 
-/// The core of a node with `cores` cores that owns a group. The metadata group is on core 0.
-/// With another number of cores the answer changes: the node keeps the number with an epoch, and
-/// moves what must move before it serves.
+/// Returns the core that owns a Raft group on a node with `cores` cores. The metadata group is on
+/// core 0.
+///
+/// The result depends on the core count. So a node stores its count with an epoch, and after a
+/// change it relocates the affected data before it serves.
 ///
 /// # Panics
 /// If `cores` is 0.
 pub fn core_of(group: GroupId, cores: u16) -> CoreId {
     assert!(cores > 0);
     let core = group.0 % u64::from(cores);
-    CoreId(u16::try_from(core).expect("less than a u16"))
+    CoreId(u16::try_from(core).expect("the remainder is less than `cores`"))
 }
 
-/// What one core has to do.
+/// The numbers of replicas and preferred leaders on a core or a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Tasks {
-    /// Partitions whose preferred leader is there.
-    pub(crate) leads: u32,
-    /// Partitions of which a replica is there, with those that it leads.
+pub(crate) struct Tasks/*>ReplicaCounts*/ {
+    /// The number of replicas that are preferred leaders.
+    pub(crate) leads/*>leaders*/: u32,
+    /// The number of replicas, including the leaders.
     pub(crate) replicas: u32,
 }
 
-/// What each core of each registered node has to do.
+/// The replica counts of each core of each registered node, as they will be after the moves in
+/// progress.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Load(BTreeMap<NodeId, Vec<Tasks>>);
+pub(crate) struct Load/*>ClusterLoad*/(BTreeMap<NodeId, Vec<Tasks>>);
 
 impl Load {
-    /// A node has come, or has another number of cores: `partitions` are all that there are.
-    pub(crate) fn set<'a>(
+    /// Recounts a node that is new or has a new core count. `partitions` must be all partitions of
+    /// the cluster.
+    pub(crate) fn set/*>recount_node*/<'a>(
         &mut self,
         node: NodeId,
         cores: u16,
         partitions: impl Iterator<Item = &'a Partition>,
     ) {
-        let mut tasks = vec![Tasks::default(); usize::from(cores)];
+        let mut core_counts = vec![Tasks::default(); usize::from(cores)];
         for partition in partitions {
-            count(&mut tasks, node, partition, |count| *count += 1);
+            count(&mut core_counts, node, partition, |count| *count += 1);
         }
-        self.0.insert(node, tasks);
+        self.0.insert(node, core_counts);
     }
 
+    /// Adds a partition's target replicas to the counts.
     pub(crate) fn add(&mut self, partition: &Partition) {
         self.change(partition, |count| *count += 1);
     }
 
+    /// Subtracts a partition's target replicas from the counts.
     pub(crate) fn remove(&mut self, partition: &Partition) {
         self.change(partition, |count| *count -= 1);
     }
 
-    /// What the core of a node that owns a group has to do.
-    pub(crate) fn at(&self, node: NodeId, group: GroupId) -> Tasks {
+    /// Returns the counts of the core that owns `group` on `node`.
+    pub(crate) fn at/*>owning_core_counts*/(&self, node: NodeId, group: GroupId) -> Tasks {
         let cores = self.cores(node);
         let core = cores.get(core_at(group.0, cores.len()));
         core.copied().unwrap_or_default()
     }
 
-    /// What all cores of a node have to do.
-    pub(crate) fn of(&self, node: NodeId) -> Tasks {
+    /// Returns the sum of the counts over all cores of a node.
+    pub(crate) fn of/*>node_counts*/(&self, node: NodeId) -> Tasks {
         let mut sum = Tasks::default();
         for core in self.0.get(&node).into_iter().flatten() {
             sum.leads += core.leads;
@@ -71,38 +78,41 @@ impl Load {
         sum
     }
 
-    /// What each core of a node has to do.
-    pub(crate) fn cores(&self, node: NodeId) -> &[Tasks] {
+    /// Returns the counts of each core of a node. Empty for an unknown node.
+    pub(crate) fn cores/*>core_counts*/(&self, node: NodeId) -> &[Tasks] {
         self.0.get(&node).map_or(&[], Vec::as_slice)
     }
 
-    /// The node has left.
-    pub(crate) fn forget(&mut self, node: NodeId) {
+    pub(crate) fn forget/*>remove_node*/(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
 
-    fn change(&mut self, partition: &Partition, by: fn(&mut u32)) {
+    /// Applies `adjust` to each counter that the partition's target replicas contribute to.
+    fn change/*>adjust_partition*/(&mut self, partition: &Partition, adjust: fn(&mut u32)) {
         for replica in partition.target() {
-            if let Some(tasks) = self.0.get_mut(&replica.node) {
-                count(tasks, replica.node, partition, by);
+            if let Some(core_counts) = self.0.get_mut(&replica.node) {
+                count(core_counts, replica.node, partition, adjust);
             }
         }
     }
 }
 
-/// Takes a partition into account on one node, if it has a replica there once nothing moves any more.
-fn count(tasks: &mut [Tasks], node: NodeId, partition: &Partition, by: fn(&mut u32)) {
-    let place = partition.target().iter().position(|r| r.node == node);
-    let core = tasks.get_mut(core_at(partition.group.0, tasks.len()));
-    if let (Some(place), Some(core)) = (place, core) {
-        by(&mut core.replicas);
-        if place == 0 {
-            by(&mut core.leads);
+/// Applies `adjust` to the counters of the owning core on `node`, if the partition's target has a
+/// replica there.
+fn count/*>adjust_node*/(core_counts: &mut [Tasks], node: NodeId, partition: &Partition, adjust: fn(&mut u32)) {
+    let position = partition.target().iter().position(|r| r.node == node);
+    let core = core_counts.get_mut(core_at(partition.group.0, core_counts.len()));
+    if let (Some(position), Some(core)) = (position, core) {
+        adjust(&mut core.replicas);
+        // The first replica is the preferred leader.
+        if position == 0 {
+            adjust(&mut core.leads);
         }
     }
 }
 
-pub(crate) fn core_at(group: u64, cores: usize) -> usize {
+/// Returns [`core_of`] as an index, or 0 if `cores` is not a valid core count.
+pub(crate) fn core_at/*>core_index*/(group: u64, cores: usize) -> usize {
     match u16::try_from(cores) {
         Ok(cores) if cores > 0 => usize::from(core_of(GroupId(group), cores).0),
         _ => 0,

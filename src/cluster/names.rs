@@ -1,17 +1,20 @@
-//! Which names a topic may have.
+//! The rules for topic names, and the names of the internal topics.
 
 use crate::{Error, Kind};
 
-/// Kafka's bound: a folder's name, less what Kafka appends to it.
+/// The maximum length of a topic name. Kafka derives it from the longest directory name, minus the
+/// suffix that it appends.
 const NAME_BYTES_MAX: usize = 249;
 
-/// Where Kafka keeps its own metadata: clients must not think that it is a topic of theirs.
-const RESERVED: &str = "__cluster_metadata";
+/// The name of Kafka's metadata log, which clients must not use for a topic.
+const RESERVED/*>RESERVED_TOPIC_NAME*/: &str = "__cluster_metadata";
 
+/// Checks that `name` is a legal topic name.
+///
 /// # Errors
-/// `InvalidTopic`, with what is wrong.
+/// `InvalidTopic`, with the rule that the name breaks.
 pub fn check_topic_name(name: &str) -> Result<(), Error> {
-    let refuse = |why: String| Err(Error::new(Kind::InvalidTopic, why));
+    let refuse = |message: String| Err(Error::new(Kind::InvalidTopic, message));
     if name.is_empty() {
         return refuse("a topic's name must not be empty".into());
     }
@@ -36,20 +39,23 @@ pub fn check_topic_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// What two names must not share: Kafka's metrics show '.' as '_'.
+/// Returns the name with `.` replaced by `_`. Two topics must not have the same key, because
+/// Kafka's metrics can't distinguish them.
 pub(crate) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
 
 pub(crate) const TRANSACTION_STATE: &str = "__transaction_state";
 
-/// Topics of the broker's own: compacted, and clients must not produce to them.
-pub(crate) const INTERNAL: [&str; 3] = [
+/// The topics that hold the coordinators' state. They are compacted, and clients must not produce
+/// to them.
+pub(crate) const INTERNAL/*>INTERNAL_TOPICS*/: [&str; 3] = [
     "__consumer_offsets",
     TRANSACTION_STATE,
     "__share_group_state",
 ];
 
+/// Returns whether `name` is an internal topic, such as `__consumer_offsets`.
 #[inline]
 pub fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)

@@ -1,36 +1,40 @@
-//! What the controller knows beside the metadata: which nodes it reaches, which replicas are in sync, and how full the
-//! disks are. None of it is stored, so the next controller finds it out again.
+//! The controller's live observations: which nodes are reachable, which replicas are in sync, and
+//! how full the disks are. They are not stored, so a new controller collects them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{CollectTree, GroupId, NodeId};
 
-/// The state of the cluster as the controller sees it now. The default is a cluster where all is well.
+/// The live state of the cluster as the controller observes it. The default is a healthy cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Observed {
+pub struct Observed/*>ObservedState*/ {
     /// Nodes that cannot be reached at the moment.
     pub unreachable: BTreeSet<NodeId>,
-    /// Those of them that have been away for so long that other nodes take over their work.
+    /// The nodes that have been unreachable for so long that other nodes take over their work.
     pub lost: BTreeSet<NodeId>,
-    /// The controller quorum may still need the votes of these nodes, whatever its target is by now.
+    /// The nodes whose votes the controller quorum may still need, regardless of its current
+    /// target.
     pub needed_voters: BTreeSet<NodeId>,
-    /// The epochs of moves that take so long that another move starts beside them. Some may never end.
+    /// The epochs of moves that take so long that further moves may start. Some of them may never
+    /// complete.
     pub slow_moves: BTreeSet<u32>,
-    /// Groups without a leader that the controller can reach.
+    /// The Raft groups that have no leader which the controller can reach.
     pub leaderless: BTreeSet<GroupId>,
     /// Replicas that their leaders have reported as out of sync.
     pub out_of_sync: BTreeSet<(GroupId, NodeId)>,
-    /// The latest report of each node.
+    /// The latest disk report of each node.
     pub disks: BTreeMap<NodeId, DiskUsage>,
-    /// All nodes report their disks, so the planner waits for a report that is missing. Otherwise it goes by counts alone.
-    pub awaits_disks: bool,
+    /// Whether all nodes report their disks, so that the planner waits for a missing report.
+    /// Otherwise it plans by replica counts alone.
+    pub awaits_disks/*>expects_disk_reports*/: bool,
 }
 
-/// One node's disk at one moment.
+/// A node's report of its disk capacity and the sizes of its replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DiskUsage {
+    /// The size of all reported replicas plus the free space.
     capacity_bytes: u64,
-    /// The sum of the complete replicas.
+    /// The total size of the complete replicas.
     complete_bytes: u64,
     replicas: BTreeMap<GroupId, ReplicaSize>,
 }
@@ -40,7 +44,8 @@ pub struct DiskUsage {
 pub struct ReplicaSize {
     pub group: GroupId,
     pub bytes: u64,
-    /// False while the replica is being built or is out of sync: it will grow to the size of the others.
+    /// Whether the replica has its full size. One that is being rebuilt or is out of sync will grow
+    /// to the size of the others.
     pub is_complete: bool,
 }
 
@@ -49,32 +54,33 @@ impl Observed {
         !self.unreachable.contains(&node)
     }
 
-    /// Whether a node's present replica of a group can acknowledge records now.
+    /// Returns whether the replica of `group` on `node` is reachable and in sync, so that it can
+    /// acknowledge records.
     pub(crate) fn is_in_sync(&self, group: GroupId, node: NodeId) -> bool {
         self.is_reachable(node) && !self.out_of_sync.contains(&(group, node))
     }
 
-    /// Whether a majority of these nodes can be reached.
+    /// Returns whether a majority of `nodes` is reachable.
     pub(crate) fn reaches_majority(&self, nodes: &[NodeId]) -> bool {
         let reachable = nodes.iter().filter(|node| self.is_reachable(**node));
         reachable.count() > nodes.len() / 2
     }
 
-    /// Whether the planner knows as much about a node's disk as it will ever know.
+    /// Returns whether the node's disk report has arrived, or none is expected.
     pub(crate) fn is_measured(&self, node: NodeId) -> bool {
         !self.awaits_disks || self.disks.contains_key(&node)
     }
 }
 
 impl DiskUsage {
-    /// `free_bytes` is what records may still take, without the reserve. A replica that is not named counts as large as
-    /// the other replicas of its partition.
+    /// Creates a report. `free_bytes` is the space available for records, excluding the reserve. A
+    /// replica that is not listed is assumed to be as large as the other replicas of its partition.
     pub fn new(free_bytes: u64, replicas: &[ReplicaSize]) -> Self {
-        let sum = |sum: u64, replica: &ReplicaSize| sum.saturating_add(replica.bytes);
+        let add_size = |sum: u64, replica: &ReplicaSize| sum.saturating_add(replica.bytes);
         let complete = replicas.iter().filter(|replica| replica.is_complete);
         Self {
-            capacity_bytes: replicas.iter().fold(free_bytes, sum),
-            complete_bytes: complete.fold(0, sum),
+            capacity_bytes: replicas.iter().fold(free_bytes, add_size),
+            complete_bytes: complete.fold(0, add_size),
             replicas: replicas
                 .iter()
                 .map(|size| (size.group, *size))
@@ -82,11 +88,13 @@ impl DiskUsage {
         }
     }
 
-    /// What replicas have and may still take. Journals and the files of other programs are no part of it.
+    /// Returns the space that replicas use or may still use. It excludes journals and the files of
+    /// other programs.
     pub(crate) fn capacity_bytes(&self) -> u64 {
         self.capacity_bytes
     }
 
+    /// Returns the total size of the complete replicas.
     pub(crate) fn complete_bytes(&self) -> u64 {
         self.complete_bytes
     }

@@ -1,7 +1,7 @@
-//! Where new partitions go: on which nodes, and on which core of a node.
+//! Chooses the nodes and cores for new partitions.
 //!
-//! A group's core follows from its id, so a new partition gets an id that falls on the core that has
-//! least to do. Ids that are passed over are never used.
+//! A Raft group's core is determined by its id. So a new partition gets an id that maps to the
+//! least loaded core. Ids that are skipped are never used.
 
 use corelog_base::{GroupId, NodeId};
 
@@ -11,64 +11,67 @@ use crate::record::Partition;
 use crate::space::{Fill, Space};
 use crate::{Error, Image, Kind, Observed};
 
-/// Where one partition goes.
+/// The Raft group id and the nodes that were chosen for a new partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Placed {
+pub(crate) struct Placed/*>PartitionPlacement*/ {
     pub(crate) group: GroupId,
-    /// The preferred leader first.
+    /// The nodes of the replicas, with the preferred leader first.
     pub(crate) nodes: Vec<NodeId>,
 }
 
-/// Places the new partitions of one topic, each with those before it in mind.
-pub(crate) struct Placer<'a> {
+/// Places the new partitions of one topic. Each placement accounts for the earlier ones.
+pub(crate) struct Placer/*>PartitionPlacer*/<'a> {
     image: &'a Image,
     observed: &'a Observed,
     space: Space<'a>,
-    hosts: Vec<Host>,
-    /// The lowest group id that was never given out.
-    next: u64,
+    /// The candidate nodes. The methods refer to them by their index in this list.
+    hosts/*>candidates*/: Vec<Host>,
+    /// The lowest Raft group id that is still available.
+    next/*>next_group*/: u64,
 }
 
-/// A node.
-struct Host {
+/// A node that may get replicas, with its load including the partitions placed so far.
+struct Host/*>CandidateNode*/ {
     node: NodeId,
-    /// It is active and can be reached.
+    /// Whether the node is active and reachable, so that it can be a preferred leader.
     may_lead: bool,
-    /// For one more replica.
+    /// The state of the node's disk with one more replica.
     fill: Fill,
-    tasks: Vec<Tasks>,
-    /// How many partitions of this topic each core leads.
-    own: Vec<u32>,
+    /// The replica counts of each core.
+    tasks/*>cores*/: Vec<Tasks>,
+    /// The number of this topic's partitions that each core leads.
+    own/*>topic_leaders*/: Vec<u32>,
 }
 
-/// How many group ids are tried for the core that leads. With the same number of cores on all nodes
-/// one is enough, for each of them gives the same cores.
-const IDS_TRIED: u64 = 8;
+/// The number of group ids on the leader's core that are compared, to find lightly loaded cores on
+/// the followers. If all nodes have the same core count, one id is enough, because all map to the
+/// same cores.
+const IDS_TRIED/*>GROUP_IDS_TRIED*/: u64 = 8;
 
 impl<'a> Placer<'a> {
-    /// `present` are the partitions that the topic has already.
-    pub(crate) fn new(image: &'a Image, observed: &'a Observed, present: &[Partition]) -> Self {
+    /// Creates a placer for a topic that already has the partitions `existing`.
+    pub(crate) fn new(image: &'a Image, observed: &'a Observed, existing: &[Partition]) -> Self {
         let mut load = image.load().clone();
         let space = Space::reported(image, observed);
-        // They are as large as the first node until they say otherwise.
+        // Assume that an unregistered node has as many cores as the first registered one.
         for node in image.unregistered() {
             let cores = image.nodes().next().map_or(1, |first| first.cores);
             load.set(node, cores, image.topics().flat_map(|t| t.partitions()));
         }
-        let host = |node: NodeId| {
+        let candidate = |node: NodeId| {
             let fill = space.fill_for_empty(node, load.of(node).replicas);
-            let tasks = load.cores(node).to_vec();
-            let mut own = vec![0; tasks.len()];
-            let led = |p: &&Partition| p.target().first().is_some_and(|r| r.node == node);
-            for partition in present.iter().filter(led) {
-                own[core_at(partition.group.0, tasks.len())] += 1;
+            let core_counts = load.cores(node).to_vec();
+            let mut topic_leaders = vec![0; core_counts.len()];
+            let is_led_by_node = |p: &&Partition| p.target().first().is_some_and(|r| r.node == node);
+            for partition in existing.iter().filter(is_led_by_node) {
+                topic_leaders[core_at(partition.group.0, core_counts.len())] += 1;
             }
             Host {
                 node,
                 may_lead: !image.is_drained(node) && observed.is_reachable(node),
                 fill,
-                tasks,
-                own,
+                tasks: core_counts,
+                own: topic_leaders,
             }
         };
         let nodes = image
@@ -78,190 +81,205 @@ impl<'a> Placer<'a> {
         Self {
             image,
             observed,
-            hosts: nodes.map(host).collect(),
+            hosts: nodes.map(candidate).collect(),
             space,
             next: image.next_group().0,
         }
     }
 
-    /// Chooses nodes and cores for as many partitions as bring the topic to `total`.
+    /// Chooses nodes and cores for `new_count` partitions, which bring the topic to `total`.
     ///
-    /// Nodes are chosen by their [`Fit`]. So a node that is draining, full or unreachable gets replicas only where there
-    /// are too few others, and a node that is leaving or cordoned gets none.
+    /// Nodes are ranked by [`Fit`]. So a node that is draining, full or unreachable gets replicas
+    /// only if there are too few others. A node that is leaving or cordoned gets none.
     ///
-    /// Among equals, a core leads no more of these partitions than its share, rounded up, and nor does a node. So a topic
-    /// is spread even while some node has hardly any other partitions.
+    /// Among nodes of equal rank, no core and no node leads more than its share of the topic,
+    /// rounded up. So the topic is spread even if one node has hardly any other partitions.
     ///
     /// # Errors
-    /// `InvalidReplicationFactor`: there are fewer nodes than replicas, or none that could lead.
-    pub(crate) fn spread(
+    /// `InvalidReplicationFactor` if there are fewer nodes than replicas, or no node can lead.
+    pub(crate) fn spread/*>place_partitions*/(
         mut self,
         total: u32,
-        new: u32,
+        new_count: u32,
         replication: usize,
     ) -> Result<Vec<Placed>, Error> {
-        let is_open = |node: &NodeId| !self.image.is_cordoned(*node);
-        let (staying, cordoned): (Vec<NodeId>, Vec<NodeId>) = self.image.hosts().partition(is_open);
-        self.hosts.retain(|host| staying.contains(&host.node));
-        let have = staying.len();
-        if replication > have {
-            let mut why =
-                format!("{replication} replicas need as many brokers, and there are {have}");
+        let is_uncordoned = |node: &NodeId| !self.image.is_cordoned(*node);
+        let (eligible, cordoned): (Vec<NodeId>, Vec<NodeId>) = self.image.hosts().partition(is_uncordoned);
+        self.hosts.retain(|candidate| eligible.contains(&candidate.node));
+        let available = eligible.len();
+        if replication > available {
+            let mut message =
+                format!("{replication} replicas need as many brokers, and there are {available}");
             if let Some(node) = cordoned.first() {
-                why += &format!(": broker {node} is cordoned (cordoned.log.dirs)");
+                message += &format!(": broker {node} is cordoned (cordoned.log.dirs)");
             }
-            return Err(Error::new(Kind::InvalidReplicationFactor, why));
+            return Err(Error::new(Kind::InvalidReplicationFactor, message));
         }
-        if !self.hosts.iter().any(|host| host.may_lead) {
-            let why = "no broker takes partitions: all are draining, leaving, or can't be reached";
-            return Err(Error::new(Kind::InvalidReplicationFactor, why));
+        if !self.hosts.iter().any(|candidate| candidate.may_lead) {
+            let message = "no broker takes partitions: all are draining, leaving, or can't be reached";
+            return Err(Error::new(Kind::InvalidReplicationFactor, message));
         }
-        let mut sizes = self.hosts.iter().map(|host| host.tasks.len());
-        let first = sizes.next();
-        let tried = if sizes.all(|size| Some(size) == first) {
+        let mut core_counts = self.hosts.iter().map(|candidate| candidate.tasks.len());
+        let first = core_counts.next();
+        let ids_to_try = if core_counts.all(|count| Some(count) == first) {
             1
         } else {
             IDS_TRIED
         };
         let mut placed = Vec::new();
-        for _ in 0..new {
+        for _ in 0..new_count {
             let (leader, group) = self.choose_leader(&self.leaders(replication), total);
+            // Ids that differ by the leader's core count map to the same core there. Take the one
+            // whose cores have the fewest replicas in total.
             let step = self.hosts[leader].tasks.len() as u64;
-            let ids = (0..tried).map(|i| group + i * step);
-            let (_, group, all) = ids
+            let ids = (0..ids_to_try).map(|i| group + i * step);
+            let (_, group, chosen) = ids
                 .map(|group| {
-                    let all = self.complete(vec![leader], group, replication);
-                    let replicas = |at: &usize| u64::from(self.hosts[*at].at(group).replicas);
-                    (all.iter().map(replicas).sum::<u64>(), group, all)
+                    let chosen = self.complete(vec![leader], group, replication);
+                    let replicas = |index: &usize| u64::from(self.hosts[*index].at(group).replicas);
+                    (chosen.iter().map(replicas).sum::<u64>(), group, chosen)
                 })
                 .min()
-                .expect("one id at least");
-            placed.push(self.take(group, &all));
+                .expect("at least one id is tried");
+            placed.push(self.take(group, &chosen));
         }
         Ok(placed)
     }
 
-    /// Gives a partition whose nodes somebody else chose to their least loaded cores.
+    /// Places a partition on explicitly assigned nodes, with a group id that maps to the least
+    /// loaded core of its leader.
     ///
     /// # Panics
     /// If a node is not registered.
     pub(crate) fn assign(&mut self, nodes: &[NodeId]) -> Placed {
-        let host = |node: &NodeId| self.hosts.iter().position(|host| host.node == *node);
-        let all: Option<Vec<usize>> = nodes.iter().map(host).collect();
-        let all = all.expect("assignments are checked");
-        let (_, distance) = self.hosts[all[0]]
+        let index_of = |node: &NodeId| self.hosts.iter().position(|candidate| candidate.node == *node);
+        let chosen: Option<Vec<usize>> = nodes.iter().map(index_of).collect();
+        let chosen = chosen.expect("assignments are checked");
+        let (_, distance) = self.hosts[chosen[0]]
             .quietest(self.next, u32::MAX)
-            .expect("no bound");
-        self.take(self.next + distance, &all)
+            .expect("without a limit, every core qualifies");
+        self.take(self.next + distance, &chosen)
     }
 
-    fn fit(&self, at: usize, beside: &[NodeId]) -> Fit {
-        let Host { node, fill, .. } = self.hosts[at];
-        Fit::new(self.image, self.observed, (node, fill), beside)
+    /// Ranks the candidate at `index` for a partition whose other replicas are on `other_replicas`.
+    fn fit/*>rank*/(&self, index: usize, other_replicas: &[NodeId]) -> Fit {
+        let Host { node, fill, .. } = self.hosts[index];
+        Fit::new(self.image, self.observed, node, fill, other_replicas)
     }
 
-    fn nodes(&self, all: &[usize]) -> Vec<NodeId> {
-        all.iter().map(|at| self.hosts[*at].node).collect()
+    /// Converts indexes of candidates to node ids.
+    fn nodes/*>node_ids*/(&self, chosen: &[usize]) -> Vec<NodeId> {
+        chosen.iter().map(|index| self.hosts[*index].node).collect()
     }
 
-    /// The hosts that may lead the next partition. Leaders are the lowest goal, so these are the hosts that belong to
-    /// some best choice of nodes: each fits as well as a node of one such choice, in that node's place.
-    fn leaders(&self, replication: usize) -> Vec<usize> {
-        let able = (0..self.hosts.len()).filter(|at| self.hosts[*at].may_lead);
-        let able: Vec<usize> = able.collect();
-        if able.iter().all(|at| self.hosts[*at].fill == Fill::Even) {
-            return able;
+    /// Returns the indexes of the candidates that may lead the next partition.
+    ///
+    /// Balancing leaders is the lowest goal, so a leader should belong to an optimal set of
+    /// replicas. A node qualifies if it could replace a member of one such set without ranking
+    /// worse.
+    fn leaders/*>leader_candidates*/(&self, replication: usize) -> Vec<usize> {
+        let eligible = (0..self.hosts.len()).filter(|index| self.hosts[*index].may_lead);
+        let eligible: Vec<usize> = eligible.collect();
+        if eligible.iter().all(|index| self.hosts[*index].fill == Fill::Even) {
+            return eligible;
         }
         let best = self.complete(Vec::new(), self.next, replication);
         let fits_as_well = |other: &usize| {
             best.contains(other)
-                || best.iter().any(|at| {
+                || best.iter().any(|index| {
                     let mut rest = self.nodes(&best);
-                    rest.retain(|node| *node != self.hosts[*at].node);
-                    self.fit(*other, &rest) <= self.fit(*at, &rest)
+                    rest.retain(|node| *node != self.hosts[*index].node);
+                    self.fit(*other, &rest) <= self.fit(*index, &rest)
                 })
         };
-        let fitting: Vec<usize> = able.iter().copied().filter(fits_as_well).collect();
-        if fitting.is_empty() { able } else { fitting }
+        let fitting: Vec<usize> = eligible.iter().copied().filter(fits_as_well).collect();
+        if fitting.is_empty() { eligible } else { fitting }
     }
 
-    /// Which of these hosts leads next in a topic of `total` partitions, and the lowest group id on its core.
+    /// Chooses the next leader among `leaders`, for a topic with `total` partitions. Returns its
+    /// index, and the lowest available group id on its chosen core.
     fn choose_leader(&self, leaders: &[usize], total: u32) -> (usize, u64) {
-        let cores: usize = leaders.iter().map(|at| self.hosts[*at].tasks.len()).sum();
-        let share = |of: usize| (total as usize * of).div_ceil(cores);
+        let cores: usize = leaders.iter().map(|index| self.hosts[*index].tasks.len()).sum();
+        let share = |core_count: usize| (total as usize * core_count).div_ceil(cores);
         let core_share = u32::try_from(share(1)).unwrap_or(u32::MAX);
-        let ranked = leaders.iter().filter_map(|at| {
-            let host = &self.hosts[*at];
-            let is_free = (host.own.iter().sum::<u32>() as usize) < share(host.tasks.len());
-            let (tasks, distance) = host.quietest(self.next, core_share).filter(|_| is_free)?;
-            let leads: u64 = host.tasks.iter().map(|core| u64::from(core.leads)).sum();
-            // By core, in thousandths.
-            let leads = leads * 1000 / host.tasks.len() as u64;
-            Some((tasks.leads, leads, tasks.replicas, distance, *at))
+        let ranked = leaders.iter().filter_map(|index| {
+            let candidate = &self.hosts[*index];
+            let is_below_share = (candidate.own.iter().sum::<u32>() as usize) < share(candidate.tasks.len());
+            let (counts, distance) = candidate.quietest(self.next, core_share).filter(|_| is_below_share)?;
+            let leads: u64 = candidate.tasks.iter().map(|core| u64::from(core.leads)).sum();
+            // The node's mean number of leaders per core, in thousandths.
+            let leaders_per_core = leads * 1000 / candidate.tasks.len() as u64;
+            Some((counts.leads, leaders_per_core, counts.replicas, distance, *index))
         });
-        // The shares, rounded up, have room for all.
+        // The shares are rounded up, so together they cover all partitions.
         let (.., distance, leader) = ranked.min().expect("some core has not had its share");
         (leader, self.next + distance)
     }
 
-    /// Adds the hosts that fit best, and of equals those whose core has the fewest replicas.
-    fn complete(&self, mut all: Vec<usize>, group: u64, replication: usize) -> Vec<usize> {
-        while all.len() < replication {
-            let beside = self.nodes(&all);
-            let rank = |at: &usize| {
-                let host = &self.hosts[*at];
+    /// Extends `chosen` to `replication` candidates by adding the best ranked ones. Ties go to the
+    /// node whose owning core has the fewest replicas.
+    fn complete/*>fill_replicas*/(&self, mut chosen: Vec<usize>, group: u64, replication: usize) -> Vec<usize> {
+        while chosen.len() < replication {
+            let other_replicas = self.nodes(&chosen);
+            let rank = |index: &usize| {
+                let candidate = &self.hosts[*index];
                 // The hash spreads the followers of one node's partitions over all others.
-                let hash = mix(group, host.node);
-                (self.fit(*at, &beside), host.at(group).replicas, hash, *at)
+                let hash = mix(group, candidate.node);
+                (self.fit(*index, &other_replicas), candidate.at(group).replicas, hash, *index)
             };
-            let others = (0..self.hosts.len()).filter(|at| !all.contains(at));
-            all.push(others.min_by_key(rank).expect("as many nodes as replicas"));
+            let others = (0..self.hosts.len()).filter(|index| !chosen.contains(index));
+            chosen.push(others.min_by_key(rank).expect("as many nodes as replicas"));
         }
-        all
+        chosen
     }
 
-    fn take(&mut self, group: u64, all: &[usize]) -> Placed {
-        for (place, at) in all.iter().enumerate() {
-            let host = &mut self.hosts[*at];
-            let core = core_at(group, host.tasks.len());
-            host.tasks[core].replicas += 1;
-            if place == 0 {
-                host.tasks[core].leads += 1;
-                host.own[core] += 1;
+    /// Adds a partition to the load of the `chosen` candidates, of which the first leads, and
+    /// consumes its group id.
+    fn take/*>record_placement*/(&mut self, group: u64, chosen: &[usize]) -> Placed {
+        for (position, index) in chosen.iter().enumerate() {
+            let candidate = &mut self.hosts[*index];
+            let core = core_at(group, candidate.tasks.len());
+            candidate.tasks[core].replicas += 1;
+            if position == 0 {
+                candidate.tasks[core].leads += 1;
+                candidate.own[core] += 1;
             }
-            let replicas = host.tasks.iter().map(|core| core.replicas).sum();
-            host.fill = self.space.fill_for_empty(host.node, replicas);
+            let replicas = candidate.tasks.iter().map(|core| core.replicas).sum();
+            candidate.fill = self.space.fill_for_empty(candidate.node, replicas);
         }
         self.next = group + 1;
         Placed {
             group: GroupId(group),
-            nodes: self.nodes(all),
+            nodes: self.nodes(chosen),
         }
     }
 }
 
 impl Host {
-    fn at(&self, group: u64) -> Tasks {
+    /// Returns the counts of the core that owns `group`.
+    fn at/*>owning_core_counts*/(&self, group: u64) -> Tasks {
         self.tasks[core_at(group, self.tasks.len())]
     }
 
-    /// The core with least to lead, of those that lead fewer than `own_max` of this topic's partitions, and
-    /// how far its next group id is from `next`.
-    fn quietest(&self, next: u64, own_max: u32) -> Option<(Tasks, u64)> {
-        let first = core_at(next, self.tasks.len());
+    /// Finds the core with the fewest leaders, among those that lead fewer than `topic_leaders_max`
+    /// partitions of this topic. Returns its counts, and the distance from `next_group` to the
+    /// first id that maps to it.
+    fn quietest/*>least_loaded_core*/(&self, next_group: u64, topic_leaders_max: u32) -> Option<(Tasks, u64)> {
+        let first = core_at(next_group, self.tasks.len());
         let ahead = |core: usize| (core + self.tasks.len() - first) % self.tasks.len();
         let cores = self.tasks.iter().zip(&self.own).enumerate();
         cores
-            .filter(|(_, (_, own))| **own < own_max)
-            .map(|(core, (tasks, _))| (tasks.leads, tasks.replicas, ahead(core), tasks))
+            .filter(|(_, (_, topic_leaders))| **topic_leaders < topic_leaders_max)
+            .map(|(core, (counts, _))| (counts.leads, counts.replicas, ahead(core), counts))
             .min_by_key(|(leads, replicas, ahead, _)| (*leads, *replicas, *ahead))
-            .map(|(_, _, ahead, tasks)| (*tasks, ahead as u64))
+            .map(|(_, _, ahead, counts)| (*counts, ahead as u64))
     }
 }
 
-/// Any number that follows from both.
-pub(crate) fn mix(group: u64, node: NodeId) -> u64 {
+/// Hashes a group id and a node id, to break ties deterministically.
+pub(crate) fn mix/*>placement_hash*/(group: u64, node: NodeId) -> u64 {
     let mut hash = group ^ u64::from(node.0.unsigned_abs()).rotate_left(32);
+    // This is the finalizer of SplitMix64.
     hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ (hash >> 31)

@@ -15,10 +15,10 @@ fn the_core_of_a_group() {
     assert_eq!(core_of(GroupId(u64::MAX), u16::MAX).0, 0);
 }
 
-/// A node for each number of cores, from 0 on.
-fn with_cores(all: &[u16]) -> Image {
+/// Returns a cluster with one node per element of `core_counts`. Node ids start at 0.
+fn with_cores(core_counts: &[u16]) -> Image {
     let mut image = cluster(0);
-    for (n, cores) in (0..).zip(all) {
+    for (n, cores) in (0..).zip(core_counts) {
         let mut node = node(n);
         node.cores = *cores;
         let _ = image.apply(&Record::Node(node));
@@ -26,7 +26,7 @@ fn with_cores(all: &[u16]) -> Image {
     image
 }
 
-/// Topics of 1, 3 and 12 partitions; some go again.
+/// Creates topics of 1, 3 and 12 partitions, and deletes some of them again.
 fn fill(image: &mut Image, topics: u8, replication: i16) {
     for n in 0..topics {
         let mut wanted = spec(&format!("t{n}"), [1, 3, 1, 12, 1, 3][usize::from(n % 6)]);
@@ -38,8 +38,8 @@ fn fill(image: &mut Image, topics: u8, replication: i16) {
     }
 }
 
-/// How many times the mean the busiest has.
-fn peak(counts: impl Iterator<Item = u32>) -> f64 {
+/// Returns the ratio of the highest count to the mean.
+fn peak/*>max_to_mean*/(counts: impl Iterator<Item = u32>) -> f64 {
     let counts: Vec<u32> = counts.collect();
     let most = counts.iter().max().copied().unwrap_or(0);
     f64::from(most) * counts.len() as f64 / f64::from(counts.iter().sum::<u32>())
@@ -49,7 +49,7 @@ fn cores_of(image: &Image) -> impl Iterator<Item = &[Tasks]> {
     image.nodes().map(|node| image.load().cores(node.id))
 }
 
-fn leads(image: &Image) -> f64 {
+fn leads/*>leader_imbalance*/(image: &Image) -> f64 {
     peak(cores_of(image).flatten().map(|core| core.leads))
 }
 
@@ -59,12 +59,12 @@ fn no_core_has_much_more_to_do_than_others() {
         for replication in 1..=3 {
             let mut image = with_cores(&[cores; 3]);
             fill(&mut image, 120, replication);
-            let copies = peak(cores_of(&image).flatten().map(|core| core.replicas));
+            let replica_imbalance = peak(cores_of(&image).flatten().map(|core| core.replicas));
             let leads = leads(&image);
-            assert!(leads < 1.2, "{cores} cores, {replication} copies: {leads}");
+            assert!(leads < 1.2, "{cores} cores, {replication} replicas: {leads}");
             assert!(
-                copies < 1.2,
-                "{cores} cores, {replication} copies: {copies}"
+                replica_imbalance < 1.2,
+                "{cores} cores, {replication} replicas: {replica_imbalance}"
             );
         }
     }
@@ -75,12 +75,12 @@ fn nodes_of_different_sizes_lead_by_their_cores() {
     for cores in [[2, 4, 8], [2, 3, 5], [8, 7, 2], [3, 3, 4]] {
         let mut image = with_cores(&cores);
         fill(&mut image, 200, 3);
-        let found = leads(&image);
-        assert!(found < 1.2, "{cores:?}: {found}");
-        // Each node has a replica of all. Its cores share them.
-        for tasks in cores_of(&image) {
-            let copies = peak(tasks.iter().map(|core| core.replicas));
-            assert!(copies < 1.2, "{cores:?}: {copies}");
+        let imbalance = leads(&image);
+        assert!(imbalance < 1.2, "{cores:?}: {imbalance}");
+        // Each node has a replica of every partition, spread over its cores.
+        for counts in cores_of(&image) {
+            let replica_imbalance = peak(counts.iter().map(|core| core.replicas));
+            assert!(replica_imbalance < 1.2, "{cores:?}: {replica_imbalance}");
         }
     }
 }
@@ -153,14 +153,15 @@ fn nodes_that_give_partitions_away_get_few_new_ones() {
     assert!(refused.message.contains("there are 2"), "{refused}");
 }
 
-fn silent(nodes: &[i32]) -> Observed {
+fn silent/*>with_unreachable*/(nodes: &[i32]) -> Observed {
     Observed {
         unreachable: nodes.iter().copied().map(NodeId).collect(),
         ..Observed::default()
     }
 }
 
-/// Creates a topic of 4 partitions while some of 4 nodes are silent, and gives what each partition begins with.
+/// Creates a topic with 4 partitions while the `lost` ones of 4 nodes are unreachable. Returns the
+/// initial nodes of each partition.
 fn place_without(lost: &[i32], replication: i16) -> (Image, Vec<Vec<i32>>) {
     let mut image = cluster(4);
     let mut wanted = spec("t", 4);
@@ -169,16 +170,16 @@ fn place_without(lost: &[i32], replication: i16) -> (Image, Vec<Vec<i32>>) {
     let _ = crate::testing::apply(&mut image, &records);
     let nodes = |p: &Partition| p.replicas.iter().map(|r| r.node.0).collect();
     let partitions = image.topic(id(1)).unwrap().partitions();
-    let begun = partitions.iter().map(nodes).collect();
-    (image, begun)
+    let initial_nodes = partitions.iter().map(nodes).collect();
+    (image, initial_nodes)
 }
 
 #[test]
 fn nodes_that_are_away_get_what_has_no_other_place() {
     for (lost, replication, holds) in [(&[3][..], 3, 0), (&[2, 3], 2, 0), (&[3], 4, 4)] {
-        let (image, begun) = place_without(lost, replication);
+        let (image, initial_nodes) = place_without(lost, replication);
         assert_eq!(image.moves().count(), 0);
-        for nodes in begun {
+        for nodes in initial_nodes {
             assert_eq!(nodes.len(), replication as usize);
             assert!(!lost.contains(&nodes[0]), "{nodes:?}");
         }
@@ -188,15 +189,15 @@ fn nodes_that_are_away_get_what_has_no_other_place() {
 
 #[test]
 fn a_partition_begins_without_those_that_would_keep_it_from_beginning() {
-    let (mut image, begun) = place_without(&[1, 2, 3], 2);
-    assert_eq!(begun, vec![[0]; 4]);
-    let held = |image: &Image| {
+    let (mut image, initial_nodes) = place_without(&[1, 2, 3], 2);
+    assert_eq!(initial_nodes, vec![[0]; 4]);
+    let replica_count = |image: &Image| {
         (0..4)
             .map(|n| image.load().of(NodeId(n)).replicas)
             .sum::<u32>()
     };
-    assert_eq!((image.moves().count(), held(&image)), (4, 8));
-    // They wait for these nodes, or for others where these stay away.
+    assert_eq!((image.moves().count(), replica_count(&image)), (4, 8));
+    // The moves wait for these nodes, or for replacements once the nodes count as lost.
     let mut lost = silent(&[1, 2, 3]);
     lost.lost = lost.unreachable.clone();
     assert_eq!(crate::plan_steps(&image, &lost), []);
@@ -204,7 +205,7 @@ fn a_partition_begins_without_those_that_would_keep_it_from_beginning() {
     let records = crate::plan_steps(&image, &lost);
     let _ = crate::testing::apply(&mut image, &records);
     assert_eq!(image.load().of(NodeId(4)).replicas, 4);
-    // Nobody could begin with these.
+    // A partition can't start with only unreachable nodes.
     let mut wanted = spec("u", -1);
     wanted.assignments = vec![(corelog_base::PartitionIndex(0), vec![NodeId(1), NodeId(2)])];
     let refused = crate::plan_create_topic(&image, &lost, &wanted, id(2)).unwrap_err();

@@ -1,4 +1,4 @@
-//! What the log of the metadata group consists of.
+//! The records of the metadata log, and the feature levels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,140 +10,156 @@ use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PairChange, PartitionI
 use crate::ClusterId;
 use crate::policy::{Policy, PolicyChange};
 
-/// One change of the metadata, or all of it. Applied by [`Image::apply`](crate::Image::apply).
+/// A record of the metadata log: one change, or a complete snapshot. It is applied by
+/// [`Image::apply`](crate::Image::apply).
 #[derive(Clone, PartialEq, Debug)]
-pub enum Record {
-    /// The cluster's id. Written once, first.
+pub enum Record/*>MetadataRecord*/ {
+    /// Sets the cluster id. This is the first record, and is written once.
     Cluster(ClusterId),
-    /// A node has joined, or its addresses or cores have changed.
+    /// Registers a node, or updates its addresses, core count or state.
     Node(Node),
-    /// The target of the controller quorum. The log of the metadata's group has its present voters.
+    /// Sets the target voters of the controller quorum. The current voters are in the Raft log of
+    /// the metadata group.
     Voters(Vec<Member>),
-    /// All other replicas of the metadata's group: they have no vote.
+    /// Sets the target non-voting replicas of the metadata group.
     Learners(Vec<Member>),
-    /// A node may join. It is a learner of the metadata's group, and has not registered yet.
-    Admitted(Admitted),
-    /// A node has left. Its id is not given again.
+    /// Allows a node to join. The node is a learner of the metadata group, and has not registered
+    /// yet.
+    Admitted/*>NodeAdmitted*/(Admitted),
+    /// Removes a node. Its id is never reused.
     NodeRemoved(NodeId),
     TopicCreated(TopicCreated),
-    /// New partitions of a topic; their indexes follow those that it has.
+    /// Adds partitions to a topic. Their indexes follow the existing ones.
     PartitionsAdded {
         topic: TopicId,
         partitions: Vec<Partition>,
     },
     TopicDeleted(TopicId),
-    /// A partition's replicas shall be others, or a move has another target now.
-    Moving {
+    /// Starts the reassignment of a partition, or changes the target of one in progress.
+    Moving/*>MoveStarted*/ {
         topic: TopicId,
         partition: PartitionIndex,
         moving: Moving,
     },
-    /// A partition's group has these replicas and no others: what moved it is over.
-    Moved {
+    /// Completes a reassignment. The partition's Raft group now has exactly these replicas.
+    Moved/*>MoveCompleted*/ {
         topic: TopicId,
         partition: PartitionIndex,
         replicas: Vec<Member>,
     },
     ConfigsChanged(ConfigsChanged),
-    /// A node's file says something else than was known.
-    NodeFile(NodeFile),
-    /// All values that take the place of the nodes' files, by the names of broker configurations.
+    /// Updates the cluster-wide settings that a node has reported from its configuration file.
+    NodeFile/*>NodeConfigFile*/(NodeFile),
+    /// Replaces all recorded cluster-wide settings, by broker config name. They override the nodes'
+    /// files.
     ClusterSettings(BTreeMap<String, String>),
-    /// Somebody has named nodes for a topic's partitions, or lets the planner move them again. From level 5 on.
+    /// Excludes a topic from balancing after an explicit assignment, or includes it again. Needs
+    /// feature level 5.
     TopicPinned {
         topic: TopicId,
         is_pinned: bool,
     },
-    /// Every producer id below has been given out.
+    /// Marks all producer ids below `next` as allocated.
     ProducerIds {
         next: i64,
     },
-    /// A feature of the cluster is finalised at this level.
+    /// Finalizes a feature at this level.
     Feature {
         name: String,
         level: u16,
     },
-    /// The whole image; what was before does not count.
+    /// Replaces the whole image.
     Snapshot(Box<Snapshot>),
-    /// A user, an ACL or a quota changes. From level 5 on.
+    /// Changes a user, an ACL, a quota or a security entry. Needs feature level 5.
     Policy(PolicyChange),
-    /// The role that a topic's partitions shall take. From level 6 on.
+    /// Sets the mirroring role that a topic's partitions must take. Needs feature level 6.
     Mirror(TopicId, MirrorTarget),
-    /// A fact about a pair of clusters changes. From level 7 on. Of an update of settings, only the
-    /// topic and the source's settings count: the topic's own are in a record beside it.
+    /// Changes the metadata about mirroring between two clusters. Needs feature level 7. Of a
+    /// settings update, only the topic name and the source's settings are used. A separate record
+    /// changes the topic's own configs.
     Pair(PairChange),
 }
 
-/// The feature whose level says which records and peer messages the cluster may use.
+/// The name of the feature whose level determines which records and peer messages the cluster may
+/// use.
 pub const LEVEL_FEATURE: &str = "corelog.version";
 
-/// The highest level of records and of messages between nodes that this program knows. What a cluster
-/// writes follows from the level that it has reached: see [`Image::level`](crate::Image::level).
+/// The highest feature level that this version supports. What a cluster writes depends on the level
+/// that it has reached: see [`Image::level`](crate::Image::level).
 ///
-/// Level 1 had clusters of one node only. From level 3 on, nodes join and leave, and partitions move. Level 4 is the
-/// first that a cluster only reaches when somebody finalizes it. Level 5 came with version 0.2.0.
-pub const LEVEL: u16 = 7;
+/// Level 1 supported only single nodes. From level 3 on, nodes join and leave, and partitions move.
+/// Level 4 is the first that an operator has to finalize. Level 5 came with version 0.2.0.
+pub const LEVEL/*>FEATURE_LEVEL_MAX*/: u16 = 7;
 
-/// From this level on, nodes join and leave, and partitions move.
+/// The feature level from which nodes can join and leave, and partitions can move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
 
-/// From this level on, programs know that a partition can go on with one of its replicas.
-pub(crate) const LEVEL_OF_SURVIVORS: u16 = 4;
+/// The feature level from which a partition that has lost its quorum can continue with one
+/// surviving replica.
+pub(crate) const LEVEL_OF_SURVIVORS/*>LEVEL_OF_FORCED_RECONFIGURATION*/: u16 = 4;
 
-/// From this level on, all nodes keep the rules of `docs/reliability.md` that need records or messages of their own.
+/// The feature level from which all nodes follow the rules of `docs/reliability.md` that need their
+/// own records or messages.
 pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
 
-/// From this level on, join tokens are counted and revoked, and the authority can be replaced while nodes run.
+/// The feature level from which join tokens are counted and can be revoked, and the certificate
+/// authority can be replaced while nodes run.
 pub const LEVEL_OF_JOIN_TOKENS: u16 = 6;
 
-/// From this level on, the figures that a node sends for the status may exceed 256 KiB.
+/// The feature level from which a node's metrics report for the status may exceed 256 KiB.
 pub const LEVEL_OF_LONG_REPORTS: u16 = 6;
 
-/// From this level on, nodes ask each other about single topics and groups for the status page.
+/// The feature level from which nodes query each other about individual topics and groups for the
+/// status page.
 pub const LEVEL_OF_LOOKUPS: u16 = 6;
 
-/// From this level on, a cluster has users, ACLs and quotas.
+/// The feature level from which a cluster has users, ACLs and quotas.
 pub(crate) const LEVEL_OF_POLICY: u16 = 5;
 
-/// From this level on, the controller authorizes the changes that other nodes pass on, and records that ACLs are enforced.
+/// The feature level from which the controller authorizes forwarded changes, and records that ACLs
+/// are enforced.
 pub const LEVEL_OF_ENFORCEMENT: u16 = 6;
 
-/// From this level on, topics may mirror those of another cluster.
+/// The feature level from which topics can mirror those of another cluster.
 pub(crate) const LEVEL_OF_MIRRORS: u16 = 6;
 
-/// From this level on, a cluster stores what a switch between clusters needs: the authors of offsets,
-/// the progress of mirrors in both directions, and the topics of each pair of clusters.
+/// The feature level from which a cluster stores what a switch between clusters needs: the authors
+/// of offsets, the progress of mirrors in both directions, and the topics of each pair of clusters.
 pub const LEVEL_OF_MIRROR_FACTS: u16 = 7;
 
-/// The levels in which this program can take part in a cluster of several nodes. A cluster is formed at the lowest
-/// one.
-pub const LEVELS: RangeInclusive<u16> = 2..=LEVEL;
+/// The feature levels at which this version can be part of a cluster with several nodes. A new
+/// cluster is formed at the lowest one.
+pub const LEVELS/*>SUPPORTED_FEATURE_LEVELS*/: RangeInclusive<u16> = 2..=LEVEL;
 
-/// A broker as clients and other nodes see it.
+/// A broker as it is registered in the metadata: its addresses, capabilities and state.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Node {
+pub struct Node/*>NodeRegistration*/ {
     pub id: NodeId,
-    /// Where clients connect: what the node advertises.
+    /// The host that the node advertises to Kafka clients.
     pub host: String,
     pub port: u16,
-    /// What clients of each listener are told; none where there is one listener. Older records leave out the first.
+    /// The advertised address of each Kafka listener. Empty if there is only one listener. Older
+    /// records omit the first one.
     pub listeners: Vec<ListenerAddress>,
-    /// How many cores serve on it.
+    /// The number of cores that the node runs.
     pub cores: u16,
     pub rack: Option<String>,
-    /// Where other nodes reach its core 0. None if it listens for nobody.
+    /// The address at which other nodes reach core 0, or `None` if the node doesn't listen for
+    /// peers.
     pub peers: Option<Endpoint>,
-    /// Where clients of the native protocol reach its core 0. None if that is off.
+    /// The address at which native clients reach core 0, or `None` if the native protocol is off.
     pub native: Option<Endpoint>,
-    /// The random number of its data directory. 0 if the record is older than these numbers.
+    /// The random number that identifies the node's data directory. It is 0 in records that predate
+    /// incarnations.
     pub incarnation: u64,
-    /// The levels that it can take part in.
-    pub versions: RangeInclusive<u16>,
+    /// The feature levels that the node supports.
+    pub versions/*>supported_levels*/: RangeInclusive<u16>,
     pub state: NodeState,
 }
 
 impl Default for Node {
-    /// Of this program's version, and nothing else that means anything.
+    /// Returns an active node with this version's feature levels. All other fields are
+    /// placeholders.
     fn default() -> Self {
         Self {
             id: NodeId(0),
@@ -161,18 +177,18 @@ impl Default for Node {
     }
 }
 
-/// Where clients of a named listener connect.
+/// The advertised address of a named Kafka listener.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListenerAddress {
-    /// In capitals.
+    /// The listener name, in upper case.
     pub name: String,
     pub host: String,
     pub port: u16,
 }
 
-/// A host name or address, and the port of core 0. Core `i` listens at `port + i`.
+/// A node's host, and the port of its core 0. Core `i` listens on `port + i`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Endpoint {
+pub struct Endpoint/*>NodeEndpoint*/ {
     pub host: String,
     pub port: u16,
 }
@@ -190,7 +206,7 @@ impl fmt::Display for Endpoint {
 impl FromStr for Endpoint {
     type Err = ();
 
-    /// As it is displayed.
+    /// Parses `HOST:PORT`. An IPv6 address may be in brackets.
     fn from_str(text: &str) -> Result<Self, ()> {
         let (host, port) = text.rsplit_once(':').ok_or(())?;
         let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
@@ -201,38 +217,42 @@ impl FromStr for Endpoint {
     }
 }
 
+/// The administrative state of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NodeState {
     Active,
-    /// Its partitions go to other nodes, as far as there are enough.
+    /// The node's replicas move to other nodes, as far as there are enough of them.
     Draining,
-    /// It is drained too, and leaves the cluster once it has no partitions.
+    /// The node is being drained, and is removed from the cluster once it has no replicas.
     Leaving,
 }
 
 /// A node that may join and has not registered yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Admitted {
+pub struct Admitted/*>AdmittedNode*/ {
     pub node: NodeId,
-    /// Where other nodes reach it: `HOST:PORT`.
+    /// The `HOST:PORT` at which other nodes reach the node.
     pub name: String,
-    /// The random number of its data directory.
+    /// The random number that identifies the node's data directory.
     pub incarnation: u64,
 }
 
+/// The metadata of a partition: its Raft group, its replicas, and its move in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Partition {
+pub struct Partition/*>PartitionRegistration*/ {
     pub index: PartitionIndex,
+    /// The id of the partition's Raft group.
     pub group: GroupId,
-    /// The preferred leader first.
+    /// The current replicas, with the preferred leader first.
     pub replicas: Vec<Member>,
-    /// None while its members stay as they are.
+    /// The move in progress, if any.
     pub moving: Option<Box<Moving>>,
 }
 
 impl Admitted {
-    /// As others know it until it registers. It gets the metadata before that, on its first core.
-    pub fn node(&self) -> Node {
+    /// Returns the registration that peers use until the node registers itself. It has one core,
+    /// because the node receives the metadata on core 0 before that.
+    pub fn node/*>provisional_registration*/(&self) -> Node {
         Node {
             id: self.node,
             cores: 1,
@@ -244,146 +264,162 @@ impl Admitted {
 }
 
 impl Partition {
-    /// The replicas that it shall have once nothing moves any more, the preferred leader first.
+    /// Returns the replicas after the move in progress, or the current ones if there is no move.
+    /// The preferred leader is first.
     pub fn target(&self) -> &[Member] {
         self.moving
             .as_ref()
             .map_or(&self.replicas, |moving| &moving.target)
     }
 
-    /// The nodes of its present replicas.
+    /// Returns the nodes of the current replicas.
     pub fn replica_nodes(&self) -> Vec<NodeId> {
         self.replicas.iter().map(|member| member.node).collect()
     }
 
-    /// The nodes that it is on once nothing moves any more, the preferred leader first.
+    /// Returns the nodes of [`Partition::target`], with the preferred leader first.
     pub fn target_nodes(&self) -> Vec<NodeId> {
         self.target().iter().map(|member| member.node).collect()
     }
 
-    /// Whether one of its present replicas is on a node.
+    /// Returns whether one of the current replicas is on `node`.
     pub fn has_replica_on(&self, node: NodeId) -> bool {
         self.replicas.iter().any(|member| member.node == node)
     }
 
-    /// All that may be members of its group: one of a node at most.
+    /// Returns all replicas that may be members of the Raft group, including those of a move in
+    /// progress. There is at most one per node.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         let stays = |replica: &&Member| self.heir(replica.node).is_none();
         self.replicas.iter().filter(stays).chain(self.newcomers())
     }
 
-    /// The member that a node's present replica becomes, because it goes on alone: the quorum of its group is lost
-    /// for good.
-    pub fn heir(&self, node: NodeId) -> Option<&Member> {
-        let is_here = |member: &&Member| member.node == node;
-        self.replicas.iter().find(is_here)?;
-        self.newcomers().find(is_here)
+    /// Returns the new identity of the replica on `node` during a forced reconfiguration. After the
+    /// quorum is lost for good, the surviving replica continues alone under a new replica id.
+    pub fn heir/*>forced_successor*/(&self, node: NodeId) -> Option<&Member> {
+        let is_on_node = |member: &&Member| member.node == node;
+        self.replicas.iter().find(is_on_node)?;
+        self.newcomers().find(is_on_node)
     }
 
-    fn newcomers(&self) -> impl Iterator<Item = &Member> {
+    /// Returns the members of the move in progress that are not among the current replicas.
+    fn newcomers/*>added_members*/(&self) -> impl Iterator<Item = &Member> {
         let moving = self.moving.iter();
-        let all = moving.flat_map(|moving| moving.target.iter().chain(&moving.others));
-        all.filter(|member| !self.replicas.contains(member))
+        let members = moving.flat_map(|moving| moving.target.iter().chain(&moving.others));
+        members.filter(|member| !self.replicas.contains(member))
     }
 }
 
-/// A partition's members are changing.
+/// A reassignment of a partition's replicas that is in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Moving {
-    /// What its replicas shall be, the preferred leader first.
+pub struct Moving/*>PartitionMove*/ {
+    /// The replicas after the move, with the preferred leader first.
     pub target: Vec<Member>,
-    /// Others that may be members of the group until its leader says otherwise. None of `target` and none of
-    /// the partition's replicas is here.
-    pub others: Vec<Member>,
+    /// The replicas that are neither current nor in `target`, but may be members of the Raft group
+    /// until its leader reports otherwise.
+    pub others/*>leftover_members*/: Vec<Member>,
     pub reason: MoveReason,
-    /// Later moves, of any partition, have greater ones. Given when the record is applied: whoever plans a move
-    /// leaves it 0.
+    /// A number that orders the moves of all partitions: later moves have higher epochs. The
+    /// planner leaves it 0, and it is assigned when the record is applied.
     pub epoch: u32,
 }
 
+/// The reason why a partition is reassigned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MoveReason {
-    /// Somebody has asked for these nodes, or this number of replicas.
-    Asked,
-    /// A node gives its partitions away.
+    /// A client has requested these nodes or this replication factor.
+    Asked/*>Requested*/,
+    /// A node is being drained.
     Drain,
-    /// The partition gets the replicas that it should have: it has lost them, or began without them.
-    Replicas,
-    /// The planner spreads replicas: over racks, disks or nodes.
+    /// The partition gets replicas that it has lost, or that it was created without.
+    Replicas/*>MissingReplicas*/,
+    /// The planner balances replicas over racks, disks or nodes.
     Balance,
 }
 
+/// A topic with its partitions and configs, in the record that creates it or in a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicCreated {
     pub id: TopicId,
     pub name: String,
-    /// In order of their indexes, from 0 without a gap.
+    /// The partitions, with consecutive indexes from 0.
     pub partitions: Vec<Partition>,
     pub configs: BTreeMap<String, String>,
 }
 
-/// Whose configurations.
+/// The resource to which a config change applies.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConfigScope {
     Topic(TopicId),
-    /// Every broker: Kafka's resource BROKER with an empty name.
-    Brokers,
+    /// The default for all brokers. In Kafka, this is the BROKER resource with an empty name.
+    Brokers/*>AllBrokers*/,
     Broker(NodeId),
-    /// A group of consumers, by its id. It need not exist.
+    /// A consumer group, by its id. The group need not exist.
     Group(String),
 }
 
+/// A record that sets or removes configs of one resource.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigsChanged {
     pub scope: ConfigScope,
-    /// None removes the configuration: the next layer below counts again.
+    /// The new values by config name. `None` removes a config, so that the inherited value applies
+    /// again.
     pub changes: BTreeMap<String, Option<String>>,
 }
 
-/// What the configuration file of a node says about the settings that belong to the cluster.
+/// The cluster-wide settings in a node's configuration file, as the node has reported them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NodeFile {
+pub struct NodeFile/*>NodeConfigFile*/ {
     pub node: NodeId,
-    /// Of the data directory with which the node has reported it.
+    /// The incarnation of the node's data directory at the time of the report.
     pub incarnation: u64,
-    /// By the names of broker configurations.
+    /// The values, by broker config name.
     pub values: BTreeMap<String, String>,
-    /// The settings that were edited in this file, and for which another file names another value.
-    pub proposes: BTreeSet<String>,
+    /// The settings that were edited in this file and are not in effect yet, because another node's
+    /// file has a different value.
+    pub proposes/*>pending_edits*/: BTreeSet<String>,
 }
 
-/// The image as one record, so that the log before it can go.
+/// The whole image as one record, which allows the metadata log before it to be deleted.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Snapshot {
-    pub cluster: Option<ClusterId>,
+pub struct Snapshot/*>MetadataSnapshot*/ {
+    pub cluster/*>cluster_id*/: Option<ClusterId>,
     pub nodes: Vec<Node>,
+    /// The target voters of the controller quorum.
     pub voters: Vec<Member>,
+    /// The target non-voting replicas of the metadata group.
     pub learners: Vec<Member>,
     pub admitted: Vec<Admitted>,
-    /// The most members that the cluster ever had.
-    pub members_most: u32,
+    /// The largest number of nodes that the cluster has ever had.
+    pub members_most/*>peak_node_count*/: u32,
     pub topics: Vec<TopicCreated>,
-    /// The topics that are pinned.
+    /// The topics that are excluded from balancing, because their replicas were assigned
+    /// explicitly.
     pub pinned: Vec<TopicId>,
+    /// The target role of each topic that takes part in mirroring.
     pub mirrors: Vec<(TopicId, MirrorTarget)>,
-    /// The changes that make the facts about pairs of clusters.
+    /// The changes that rebuild the mirror patterns, exclusions and source settings.
     pub pairs: Vec<PairChange>,
-    pub brokers: BTreeMap<String, String>,
-    pub broker: BTreeMap<NodeId, BTreeMap<String, String>>,
-    /// By the ids of groups.
-    pub groups: BTreeMap<String, BTreeMap<String, String>>,
-    pub files: Vec<NodeFile>,
-    /// None until all members have reported their files.
+    /// The dynamic configs for all brokers.
+    pub brokers/*>broker_defaults*/: BTreeMap<String, String>,
+    /// The dynamic configs of individual brokers.
+    pub broker/*>broker_configs*/: BTreeMap<NodeId, BTreeMap<String, String>>,
+    /// The configs of consumer groups, by group id.
+    pub groups/*>group_configs*/: BTreeMap<String, BTreeMap<String, String>>,
+    pub files/*>config_files*/: Vec<NodeFile>,
+    /// The recorded cluster-wide settings, or `None` until all members have reported their files.
     pub cluster_settings: Option<BTreeMap<String, String>>,
     pub features: BTreeMap<String, u16>,
     pub next_group: GroupId,
     pub next_replica: u64,
-    /// 0 in older snapshots: then it follows from the nodes.
+    /// The next unused node id. It is 0 in older snapshots, and is then derived from the nodes.
     pub next_node: i32,
-    /// How often members were to change.
-    pub changes: u32,
-    /// Since which of these times the metadata's group has its present voters and learners.
+    /// The number of membership changes started so far, in partitions and in the metadata group.
+    pub changes/*>reconfiguration_count*/: u32,
+    /// The epoch of the latest change to `voters` or `learners`.
     pub members_epoch: u32,
+    /// The first producer id that has not been allocated.
     pub next_producer: i64,
+    /// The users, ACLs, quotas and security entries.
     pub policy: Policy,
 }

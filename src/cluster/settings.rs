@@ -1,4 +1,5 @@
-//! What configurations mean: typed, in units, resolved through all layers.
+//! The effective settings of topics and brokers: typed values that are resolved through all config
+//! layers.
 
 use std::time::Duration;
 
@@ -8,20 +9,21 @@ use crate::config::{
 };
 use crate::throttle::{self, Throttled};
 
-/// When a record counts as stored. The choice of a topic.
+/// The topic config `durability`: how safely a record is stored before it is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Durability {
-    /// Flushed to the disk before it is acknowledged: survives power loss.
+    /// The record is flushed to disk, and survives a power loss.
     #[default]
     Disk,
-    /// Written by direct I/O: survives the process, not power loss.
+    /// The record is written with direct I/O. It survives a crash of the process, but not a power
+    /// loss.
     Written,
-    /// In memory, written soon after.
+    /// The record is in memory, and is written soon afterwards.
     Memory,
 }
 
 impl Durability {
-    /// As it is configured.
+    /// Returns the value as it is written in the config.
     pub fn name(self) -> &'static str {
         match self {
             Durability::Disk => "disk",
@@ -31,10 +33,10 @@ impl Durability {
     }
 }
 
-/// Which codec a topic's batches are stored with.
+/// The topic config `compression.type`: the codec with which batches are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Compression {
-    /// As the producer sent them.
+    /// Batches keep the producer's codec.
     #[default]
     Producer,
     Uncompressed,
@@ -44,142 +46,156 @@ pub enum Compression {
     Zstd,
 }
 
-/// How old records go.
+/// The topic config `cleanup.policy`: how old records are removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Cleanup {
-    /// Retention by time and size.
+pub struct Cleanup/*>CleanupPolicy*/ {
+    /// Whether retention by time and size applies.
     pub delete: bool,
-    /// The last value of each key stays; a record without a key is refused.
+    /// Whether the topic is compacted to the last value of each key. Records without a key are then
+    /// rejected.
     pub compact: bool,
 }
 
-/// How a compacted topic is compacted.
+/// The settings for the log compaction of a topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Compaction {
-    /// A record stays uncompacted at least this long.
+pub struct Compaction/*>CompactionSettings*/ {
+    /// The minimum time that a record stays uncompacted.
     pub lag_min: Duration,
-    /// And at most this long; None is any.
+    /// The maximum time that a record stays uncompacted. `None` means no limit.
     pub lag_max: Option<Duration>,
-    /// How much of the bytes must be uncompacted before the next pass, in millionths.
+    /// The share of uncompacted bytes that triggers the next pass, in parts per million.
     pub dirty_ppm_min: u32,
-    /// How long markers of deleted keys stay once they are compacted.
+    /// The time for which tombstones are kept after they have been compacted.
     pub delete_retention: Duration,
 }
 
-/// What a topic's partitions obey.
+/// The effective settings of a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicSettings {
     pub durability: Durability,
     pub segment_bytes: u64,
+    /// The age at which a segment is rolled even if it is not full.
     pub segment_age: Duration,
-    /// None keeps any amount.
+    /// The size limit of a partition. `None` means no limit.
     pub retention_bytes: Option<u64>,
-    /// None keeps for ever.
+    /// The time for which records are retained. `None` means forever.
     pub retention_age: Option<Duration>,
     pub cleanup: Cleanup,
     pub compaction: Compaction,
-    /// The largest record batch, all of it, in bytes.
+    /// The maximum size of a whole record batch.
     pub message_bytes_max: u32,
-    /// What a compressed batch may become when it is read, in bytes.
+    /// The maximum size of a batch after decompression.
     pub decompressed_bytes_max: u32,
     pub compression: Compression,
-    /// The broker stamps the time of the append (LogAppendTime).
-    pub append_time: bool,
-    /// How far a record's time may lie behind the broker's; None is any.
+    /// Whether the broker sets each timestamp to the time of the append (LogAppendTime).
+    pub append_time/*>uses_log_append_time*/: bool,
+    /// The maximum time by which a timestamp may be behind the broker's clock. `None` means no
+    /// limit.
     pub timestamp_before_max: Option<Duration>,
-    /// How far a record's time may lie ahead of the broker's; None is any.
+    /// The maximum time by which a timestamp may be ahead of the broker's clock. `None` means no
+    /// limit.
     pub timestamp_after_max: Option<Duration>,
     pub min_insync_replicas: u32,
-    /// Partitions move by themselves to nodes that have less to do.
-    pub balances: bool,
-    /// The leaders whose rate holds for this topic, and the followers.
+    /// Whether replicas may move automatically to less loaded nodes.
+    pub balances/*>balancing_enabled*/: bool,
+    /// The replicas to which the leader's replication throttle applies.
     pub throttled_leaders: Throttled,
+    /// The replicas to which the follower's replication throttle applies.
     pub throttled_followers: Throttled,
 }
 
-/// What a broker obeys.
+/// The effective values of a broker's Kafka configs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerSettings {
     pub auto_create_topics: bool,
+    /// Whether topics may be deleted.
     pub delete_topics: bool,
-    /// Of a topic created without a count.
+    /// The partition count of a topic that is created without one.
     pub partitions_default: u32,
-    /// Of a topic created without a factor.
+    /// The replication factor of a topic that is created without one.
     pub replication_default: u16,
     /// A replica that has not caught up for this long is out of sync.
     pub replica_lag_time_max: Duration,
-    /// What this broker sends per second to replicas that catch up, in bytes; None if that has no limit.
-    pub repair_bytes: Option<u64>,
-    /// Consumers that say where they are read from a replica in their rack.
-    pub reads_nearest: bool,
+    /// The bytes per second that this broker may send to replicas that are catching up. `None`
+    /// means no limit.
+    pub repair_bytes/*>leader_throttle_rate*/: Option<u64>,
+    /// Whether consumers that set `client.rack` fetch from a replica in their rack.
+    pub reads_nearest/*>rack_aware_fetch*/: bool,
     /// The largest request, in bytes.
     pub request_bytes_max: u32,
-    /// A connection without a request for this long is closed; None keeps it.
+    /// The time after which a connection without a request is closed. `None` means never.
     pub connection_idle_max: Option<Duration>,
     pub connections: ConnectionLimits,
-    /// An idempotent producer that writes nothing for this long is forgotten.
+    /// The time without a write after which an idempotent producer's state expires.
     pub producer_id_expiration: Duration,
-    /// How often a compacted partition is looked at.
+    /// The interval at which a partition is checked for compaction.
     pub compaction_backoff: Duration,
-    /// How long records are kept for a mirror's other cluster while it makes no progress.
+    /// The time for which records are retained for a mirror's other cluster while it makes no
+    /// progress.
     pub mirror_hold: Duration,
-    /// What was written within this time is not deleted by its age.
+    /// The minimum time between the write of a record and its deletion by age:
+    /// `log.retention.check.interval.ms`.
     pub retention_interval: Duration,
-    /// Compressed batches are read before they are stored.
-    pub checks_compressed: bool,
+    /// Whether compressed batches are decompressed and validated before they are stored.
+    pub checks_compressed/*>validates_compressed*/: bool,
     pub groups: GroupLimits,
-    /// Of groups for which nothing is set.
-    pub each_group: GroupSettings,
+    /// The settings of groups that have no configs of their own.
+    pub each_group/*>group_defaults*/: GroupSettings,
     pub transactions: TransactionLimits,
 }
 
-/// What coordinators of transactions obey.
+/// The settings of the transaction coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionLimits {
-    /// The longest that a producer may ask for.
+    /// The longest transaction timeout that a producer may request.
     pub timeout_max: Duration,
     /// How long an unused transactional id is kept.
     pub id_expiration: Duration,
-    /// Partitions of the internal topic, when it is made.
+    /// The partition count with which `__transaction_state` is created.
     pub state_partitions: u32,
-    /// Replicas of each.
+    /// The configured replication factor of `__transaction_state`.
     pub state_replication: u16,
 }
 
-/// What coordinators of groups obey.
+/// The settings of the group coordinator that apply to all groups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupLimits {
+    /// The shortest session timeout that a member may request.
     pub session_min: Duration,
+    /// The longest session timeout that a member may request.
     pub session_max: Duration,
     /// How long an empty classic group waits for more members.
     pub initial_delay: Duration,
-    /// Members of one group.
+    /// The maximum number of members per group.
     pub members_max: u32,
-    /// Of what is committed with an offset.
+    /// The maximum size of the metadata that is committed with an offset.
     pub offset_metadata_bytes_max: u32,
-    /// How long offsets outlive their group's last member.
+    /// The time for which offsets are kept after the group's last member has left.
     pub offsets_retention: Duration,
-    /// Partitions of the internal topic, when it is made.
+    /// The partition count with which `__consumer_offsets` is created.
     pub offsets_partitions: u32,
-    /// Replicas of each.
+    /// The configured replication factor of `__consumer_offsets`.
     pub offsets_replication: u16,
 }
 
+/// Converts milliseconds to a duration. A negative value becomes zero.
 fn millis(value: i64) -> Duration {
     Duration::from_millis(u64::try_from(value).unwrap_or(0))
 }
 
-/// Kafka writes "no bound" as a negative number or the largest one.
-fn bounded(value: i64) -> Option<Duration> {
+/// Converts a limit in milliseconds. Returns `None` for a negative value or `i64::MAX`, by which
+/// Kafka means no limit.
+fn bounded/*>optional_millis*/(value: i64) -> Option<Duration> {
     (value >= 0 && value != i64::MAX).then(|| millis(value))
 }
 
 impl TopicSettings {
+    /// Computes the settings of a topic on which `configs` are set, with defaults from `layers`.
     pub(crate) fn resolve(configs: &Configs, layers: &Layers<'_>) -> Self {
         let text = |name| layers.topic_value(configs, topic_definition(name));
         let long = |name: &'static str| number(name, &text(name));
         let cleanup = text("cleanup.policy");
-        let policy = |which| cleanup.split(',').any(|part| part.trim() == which);
+        let has_policy = |wanted| cleanup.split(',').any(|part| part.trim() == wanted);
         Self {
             durability: match text("durability").as_str() {
                 "written" => Durability::Written,
@@ -191,8 +207,8 @@ impl TopicSettings {
             retention_bytes: u64::try_from(long("retention.bytes")).ok(),
             retention_age: bounded(long("retention.ms")),
             cleanup: Cleanup {
-                delete: policy("delete"),
-                compact: policy("compact"),
+                delete: has_policy("delete"),
+                compact: has_policy("compact"),
             },
             compaction: Compaction {
                 lag_min: millis(long("min.compaction.lag.ms")),
@@ -223,9 +239,10 @@ impl TopicSettings {
 }
 
 impl BrokerSettings {
+    /// Computes the broker's settings from the config layers.
     pub(crate) fn resolve(layers: &Layers<'_>) -> Self {
         let text = |name| {
-            let definition = broker_definition(name).expect("a name of the table");
+            let definition = broker_definition(name).expect("the config is in the table");
             layers.broker_value(definition).unwrap_or_default()
         };
         let long = |name: &'static str| number(name, &text(name));
@@ -279,16 +296,18 @@ impl BrokerSettings {
     }
 }
 
-/// A fraction that passed the definition's check.
-fn millionths(text: &str) -> u32 {
+/// Converts a validated fraction to parts per million.
+fn millionths/*>parse_ppm*/(text: &str) -> u32 {
     let fraction: f64 = text.parse().unwrap_or(1.0);
-    // Between 0 and 1, so that it fits.
+    // The clamp keeps the result within a `u32`.
     (fraction.clamp(0.0, 1.0) * 1e6).round() as u32
 }
 
+/// Parses the value of the numeric config `name`.
+///
 /// # Panics
-/// If it is no number: layers give only values that pass the definition's check.
-fn number(name: &str, text: &str) -> i64 {
+/// If it is not a number. The layers return only validated values.
+fn number/*>parse_validated_number*/(name: &str, text: &str) -> i64 {
     text.parse()
-        .unwrap_or_else(|_| panic!("{name} is a number, not {text:?}"))
+        .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}"))
 }

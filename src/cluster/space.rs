@@ -1,6 +1,7 @@
-//! How full each node's disk is once the moves under way have ended.
+//! Projects how full each node's disk will be after the moves in progress.
 //!
-//! A disk's *usage* is the bytes of its replicas divided by its capacity. So disks of different sizes can be compared.
+//! A disk's *usage* is the size of its replicas divided by its capacity, so that disks of different
+//! sizes can be compared.
 
 use std::collections::BTreeMap;
 
@@ -9,58 +10,67 @@ use corelog_base::{CollectTree, GroupId, NodeId};
 use crate::record::{NodeState, Partition};
 use crate::{Image, Observed};
 
-/// No replica goes to a disk whose usage would then be higher. The rest is for what producers write meanwhile.
+/// The usage beyond which no replica is placed on a disk. The rest is left for what producers write
+/// meanwhile.
 const USAGE_FULL: f64 = 0.90;
-/// A disk with a higher usage gives replicas away.
-const USAGE_SHORT: f64 = 0.80;
-/// Balancing fills no disk beyond this. The gap to [`USAGE_SHORT`] keeps a growing replica from moving on at once.
-const USAGE_SPARE: f64 = 0.75;
-/// A move is given up if its target's usage would end above this, because the partitions have grown since.
-const USAGE_HOPELESS: f64 = 0.95;
-/// A disk whose usage is further above the cluster's mean gives replicas away.
-const ABOVE_MEAN_MAX: f64 = 0.05;
+/// The usage above which replicas are moved off a disk.
+const USAGE_SHORT/*>USAGE_LOW_ON_SPACE*/: f64 = 0.80;
+/// The usage up to which balancing fills a disk. The gap to [`USAGE_SHORT`] keeps a growing replica
+/// from being moved again at once.
+const USAGE_SPARE/*>BALANCING_USAGE_MAX*/: f64 = 0.75;
+/// The projected usage of a target disk above which a move is abandoned. Partitions may have grown
+/// since the move was planned.
+const USAGE_HOPELESS/*>USAGE_ABORT_MOVE*/: f64 = 0.95;
+/// The margin by which a disk's usage may exceed the cluster's mean before replicas are moved off
+/// it.
+const ABOVE_MEAN_MAX/*>USAGE_ABOVE_MEAN_MAX*/: f64 = 0.05;
 
-/// How full a disk is, the best first. A disk that nobody has measured counts as `Even`.
+/// A classification of how full a disk is, ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Fill {
-    Even,
-    /// It has more than its share of the cluster's bytes.
-    Heavy,
-    /// It is short of free space.
-    Short,
-    /// It takes no more replicas.
+pub(crate) enum Fill/*>DiskFill*/ {
+    /// The usage is near or below the cluster's mean, or the disk has not been reported.
+    Even/*>Balanced*/,
+    /// The disk holds more than its share of the cluster's bytes.
+    Heavy/*>AboveMean*/,
+    /// The disk is so short of free space that replicas should move off it.
+    Short/*>LowOnSpace*/,
+    /// The disk can take no more replicas.
     Full,
 }
 
-/// The disks that were measured.
-pub(crate) struct Space<'a> {
+/// The projected usage of all reported disks after the moves in progress.
+pub(crate) struct Space/*>DiskProjection*/<'a> {
     observed: &'a Observed,
     disks: BTreeMap<NodeId, Disk>,
-    /// Of all disks that take replicas, together.
+    /// The combined usage of the disks of all active nodes that are not lost.
     usage_mean: f64,
-    /// What a new or empty partition is expected to grow to.
+    /// The mean size of a replica, to which a new or empty one is expected to grow.
     replica_bytes_mean: u64,
 }
 
+/// The capacity and the projected contents of one node's disk.
 #[derive(Clone, Copy, Default)]
-struct Disk {
+struct Disk/*>ProjectedDisk*/ {
     capacity_bytes: u64,
-    /// Of the replicas that stay or come.
+    /// The size of the replicas that stay on the disk or are moving to it.
     target_bytes: u64,
-    /// The same with the replicas that leave. Their bytes are not free before their moves end, and some never do.
+    /// `target_bytes` plus the replicas that are moving away. Their space is not free until their
+    /// moves complete, and some moves never do.
     peak_bytes: u64,
 }
 
 impl Disk {
-    /// A disk without capacity is full, also with no bytes.
+    /// Returns `bytes` as a fraction of the capacity. A disk without capacity counts as full, even
+    /// with 0 bytes.
     fn usage(self, bytes: u64) -> f64 {
         (bytes as f64 + 1.0) / (self.capacity_bytes as f64 + 1.0)
     }
 }
 
 impl<'a> Space<'a> {
-    /// Counts every partition, so the result is right even if moves have ended since the nodes' reports.
-    pub(crate) fn exact(image: &Image, observed: &'a Observed) -> Self {
+    /// Builds the projection by counting every partition. The result is correct even if moves have
+    /// completed since the nodes reported.
+    pub(crate) fn exact/*>from_all_partitions*/(image: &Image, observed: &'a Observed) -> Self {
         let mut space = Self::empty(observed);
         if !space.disks.is_empty() {
             for partition in image.topics().flat_map(|topic| topic.partitions()) {
@@ -70,9 +80,10 @@ impl<'a> Space<'a> {
         space.with_means(image)
     }
 
-    /// Adds only the moves under way to the reports, so the cost doesn't grow with the number of partitions. That is
-    /// enough for new partitions, which are empty.
-    pub(crate) fn reported(image: &Image, observed: &'a Observed) -> Self {
+    /// Builds the projection from the reported totals plus the moves in progress, so that the cost
+    /// doesn't grow with the number of partitions. This is accurate enough for placing new
+    /// partitions, which are empty.
+    pub(crate) fn reported/*>from_reports*/(image: &Image, observed: &'a Observed) -> Self {
         let mut space = Self::empty(observed);
         for (disk, usage) in space.disks.values_mut().zip(observed.disks.values()) {
             disk.target_bytes = usage.complete_bytes();
@@ -88,6 +99,7 @@ impl<'a> Space<'a> {
         space.with_means(image)
     }
 
+    /// Creates a projection with the reported capacities and no replicas.
     fn empty(observed: &'a Observed) -> Self {
         let disks = observed.disks.iter().map(|(node, usage)| {
             let disk = Disk {
@@ -104,57 +116,62 @@ impl<'a> Space<'a> {
         }
     }
 
+    /// Computes the mean usage and the mean replica size over the active nodes that are not lost.
     fn with_means(mut self, image: &Image) -> Self {
-        let mut all = Disk::default();
+        let mut total = Disk::default();
         let mut replicas = 0;
         for node in image.nodes() {
             let stays = node.state == NodeState::Active && !self.observed.lost.contains(&node.id);
             if let Some(disk) = self.disks.get(&node.id).filter(|_| stays) {
-                all.capacity_bytes = all.capacity_bytes.saturating_add(disk.capacity_bytes);
-                all.target_bytes = all.target_bytes.saturating_add(disk.target_bytes);
+                total.capacity_bytes = total.capacity_bytes.saturating_add(disk.capacity_bytes);
+                total.target_bytes = total.target_bytes.saturating_add(disk.target_bytes);
                 replicas += u64::from(image.load().of(node.id).replicas);
             }
         }
-        self.usage_mean = all.usage(all.target_bytes);
-        self.replica_bytes_mean = all.target_bytes / replicas.max(1);
+        self.usage_mean = total.usage(total.target_bytes);
+        self.replica_bytes_mean = total.target_bytes / replicas.max(1);
         self
     }
 
-    /// A partition has got another target.
+    /// Updates the projection after a partition's target has changed.
     pub(crate) fn replace(&mut self, before: &Partition, after: &Partition) {
         self.count(before, u64::saturating_sub);
         self.add(after);
     }
 
+    /// Adds the sizes of a partition's replicas to their disks.
     fn add(&mut self, partition: &Partition) {
         self.count(partition, u64::saturating_add);
     }
 
-    fn count(&mut self, partition: &Partition, by: fn(u64, u64) -> u64) {
+    /// Adds or subtracts the sizes of a partition's replicas on their disks, according to `adjust`.
+    fn count/*>adjust_partition*/(&mut self, partition: &Partition, adjust: fn(u64, u64) -> u64) {
         for member in partition.members() {
             let bytes = self.replica_bytes(partition.group, member.node);
             let Some(disk) = self.disks.get_mut(&member.node) else {
                 continue;
             };
-            disk.peak_bytes = by(disk.peak_bytes, bytes);
+            disk.peak_bytes = adjust(disk.peak_bytes, bytes);
             if partition.target().contains(member) {
-                disk.target_bytes = by(disk.target_bytes, bytes);
+                disk.target_bytes = adjust(disk.target_bytes, bytes);
             }
         }
     }
 
-    /// What a node's replica of a group takes once it is complete.
+    /// Returns the expected size of the replica of `group` on `node` once it is complete: its
+    /// reported size, or else that of the largest replica.
     pub(crate) fn replica_bytes(&self, group: GroupId, node: NodeId) -> u64 {
         let disks = &self.observed.disks;
-        let own = disks.get(&node).and_then(|disk| disk.replica(group));
-        if let Some(own) = own.filter(|own| own.is_complete) {
-            return own.bytes;
+        let reported = disks.get(&node).and_then(|disk| disk.replica(group));
+        if let Some(reported) = reported.filter(|reported| reported.is_complete) {
+            return reported.bytes;
         }
-        let all = disks.values().filter_map(|disk| disk.replica(group));
-        all.map(|replica| replica.bytes).max().unwrap_or(0)
+        let replicas = disks.values().filter_map(|disk| disk.replica(group));
+        replicas.map(|replica| replica.bytes).max().unwrap_or(0)
     }
 
-    /// How full a node is with so many more bytes.
+    /// Classifies how full a node's disk would be with `more_bytes` added. Replicas that are moving
+    /// away still count towards [`Fill::Full`].
     pub(crate) fn fill(&self, node: NodeId, more_bytes: u64) -> Fill {
         let Some(disk) = self.disks.get(&node) else {
             return Fill::Even;
@@ -166,12 +183,14 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// How full a node is once the replicas that are leaving it have left: at most `Short`.
+    /// Classifies how full a node's disk will be after the moves in progress. The result is never
+    /// [`Fill::Full`].
     pub(crate) fn fill_after_moves(&self, node: NodeId) -> Fill {
         self.level(self.usage(node, 0))
     }
 
-    fn level(&self, usage: f64) -> Fill {
+    /// Classifies a usage. The result is never [`Fill::Full`].
+    fn level/*>classify*/(&self, usage: f64) -> Fill {
         match usage {
             _ if usage > USAGE_SHORT => Fill::Short,
             _ if usage > self.usage_mean + ABOVE_MEAN_MAX => Fill::Heavy,
@@ -179,8 +198,11 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// How full a node that has so many replicas is for one more that is still empty. Empty replicas grow. So a disk
-    /// that couldn't hold as many replicas of the mean size counts as `Heavy`, and a small disk gets few.
+    /// Classifies a node's disk for one more replica that is still empty, given that the node has
+    /// `replicas` already.
+    ///
+    /// Empty replicas grow. So a disk that couldn't hold that many replicas of the mean size counts
+    /// as at least [`Fill::Heavy`], and a small disk gets few of them.
     pub(crate) fn fill_for_empty(&self, node: NodeId, replicas: u32) -> Fill {
         let expected_bytes = self
             .replica_bytes_mean
@@ -193,7 +215,8 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// After the moves under way, and with so many more bytes. 0 for a disk that nobody has measured.
+    /// Returns the used fraction of a node's disk after the moves in progress, with `more_bytes`
+    /// added. Returns 0 for a disk that has not been reported.
     pub(crate) fn usage(&self, node: NodeId, more_bytes: u64) -> f64 {
         let disk = self.disks.get(&node);
         disk.map_or(0.0, |disk| {
@@ -201,7 +224,8 @@ impl<'a> Space<'a> {
         })
     }
 
-    /// The usage of a node that has given so many bytes away.
+    /// Returns the used fraction of a node's disk after the moves in progress, with `less_bytes`
+    /// removed.
     pub(crate) fn usage_without(&self, node: NodeId, less_bytes: u64) -> f64 {
         let disk = self.disks.get(&node);
         disk.map_or(0.0, |disk| {
@@ -209,23 +233,24 @@ impl<'a> Space<'a> {
         })
     }
 
-    /// The bytes of a node's replicas after the moves under way.
+    /// Returns the size of a node's replicas after the moves in progress.
     pub(crate) fn target_bytes(&self, node: NodeId) -> u64 {
         self.disks.get(&node).map_or(0, |disk| disk.target_bytes)
     }
 
-    /// Whether balancing may put so many bytes on a node.
-    pub(crate) fn has_spare(&self, node: NodeId, more_bytes: u64) -> bool {
+    /// Returns whether balancing may add `more_bytes` to a node.
+    pub(crate) fn has_spare/*>has_spare_capacity*/(&self, node: NodeId, more_bytes: u64) -> bool {
         self.fill(node, more_bytes) != Fill::Full && self.usage(node, more_bytes) <= USAGE_SPARE
     }
 
-    /// The same, and the node stays so far from `Heavy` that the replica doesn't come back when it has grown a little.
-    pub(crate) fn stays_even(&self, node: NodeId, more_bytes: u64) -> bool {
+    /// Returns whether balancing may add `more_bytes` to a node while it stays well below
+    /// [`Fill::Heavy`]. The margin keeps the replica from moving back when it has grown a little.
+    pub(crate) fn stays_even/*>stays_balanced*/(&self, node: NodeId, more_bytes: u64) -> bool {
         let usage_max = self.usage_mean + ABOVE_MEAN_MAX / 2.0;
         self.has_spare(node, more_bytes) && self.usage(node, more_bytes) <= usage_max
     }
 
-    /// Whether the moves to a node would all but fill its disk.
+    /// Returns whether the moves to a node would almost fill its disk.
     pub(crate) fn overflows(&self, node: NodeId) -> bool {
         self.usage(node, 0) > USAGE_HOPELESS
     }

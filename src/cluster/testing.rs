@@ -1,4 +1,4 @@
-//! Images for tests: a cluster with nodes and topics, made by planned records only.
+//! Test helpers that build images with nodes and topics, using only planned records.
 
 use corelog_base::{Member, NodeId, TopicId};
 
@@ -11,6 +11,7 @@ pub(crate) fn id(n: u8) -> TopicId {
     TopicId([n; 16])
 }
 
+/// Returns the registration of an active node with two cores.
 pub(crate) fn node(id: i32) -> Node {
     Node {
         id: NodeId(id),
@@ -21,7 +22,7 @@ pub(crate) fn node(id: i32) -> Node {
     }
 }
 
-/// The metadata's replica on a node.
+/// Returns the metadata group's replica on the node `id`.
 pub(crate) fn voter(id: i32) -> Member {
     Member {
         node: NodeId(id),
@@ -29,6 +30,7 @@ pub(crate) fn voter(id: i32) -> Member {
     }
 }
 
+/// Returns the request for a topic with the default replication factor.
 pub(crate) fn spec(name: &str, partitions: i32) -> TopicSpec {
     TopicSpec {
         name: name.into(),
@@ -46,13 +48,13 @@ pub(crate) fn set(name: &str, value: &str) -> ConfigChange {
     }
 }
 
-/// Applies all; what the last one changed.
+/// Applies the records, and returns the change of the last one.
 pub(crate) fn apply(image: &mut Image, records: &[Record]) -> Change {
     let changes = records.iter().map(|record| image.apply(record));
     changes.last().unwrap_or(Change::Nothing)
 }
 
-/// A cluster of so many nodes, from 0 on.
+/// Returns a cluster with the node ids `0..nodes`.
 pub(crate) fn cluster(nodes: i32) -> Image {
     let mut image = Image::default();
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(0)]);
@@ -66,6 +68,7 @@ pub(crate) fn cluster(nodes: i32) -> Image {
     image
 }
 
+/// Plans and applies the creation of a topic.
 pub(crate) fn create(image: &mut Image, topic: TopicId, spec: &TopicSpec) -> Change {
     let records = plan_create_topic(image, &Observed::default(), spec, topic).unwrap();
     apply(image, &records)

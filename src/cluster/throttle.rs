@@ -1,33 +1,37 @@
-//! How fast replicas may catch up: Kafka's throttles of replication, as far as the metadata says them.
+//! The configs of Kafka's replication throttles, which limit how fast replicas catch up.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use corelog_base::{CollectTree, NodeId, PartitionIndex};
 
-/// Which replicas of a topic a rate holds for: `leader.replication.throttled.replicas` and that of followers.
+/// The replicas of a topic to which a replication throttle applies: the value of
+/// `leader.replication.throttled.replicas` or its follower counterpart.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Throttled(Option<Arc<BTreeSet<(u32, u32)>>>);
+pub struct Throttled/*>ThrottledReplicas*/(Option<Arc<BTreeSet<(u32, u32)>>>);
 
 impl Throttled {
-    /// A list of `partition:broker`. Where none is named, the rate holds for all.
+    /// Parses a list of `partition:broker`. If it has no such element, the throttle applies to all
+    /// replicas.
     pub(crate) fn parse(text: &str) -> Self {
-        let pair = |element: &str| {
+        let parse_element = |element: &str| {
             let (partition, node) = element.trim().split_once(':')?;
             Some((partition.parse().ok()?, node.parse().ok()?))
         };
-        let named: BTreeSet<_> = text.split(',').filter_map(pair).collect_tree();
-        Self((!named.is_empty()).then(|| Arc::new(named)))
+        let listed: BTreeSet<_> = text.split(',').filter_map(parse_element).collect_tree();
+        Self((!listed.is_empty()).then(|| Arc::new(listed)))
     }
 
-    pub fn has(&self, partition: PartitionIndex, node: NodeId) -> bool {
+    /// Returns whether the throttle applies to the replica of `partition` on `node`.
+    pub fn has/*>applies_to*/(&self, partition: PartitionIndex, node: NodeId) -> bool {
         let pair = (partition.0.unsigned_abs(), node.0.unsigned_abs());
-        self.0.as_ref().is_none_or(|named| named.contains(&pair))
+        self.0.as_ref().is_none_or(|listed| listed.contains(&pair))
     }
 }
 
-/// The largest number means no limit.
-pub(crate) fn bytes(rate: i64) -> Option<u64> {
+/// Converts a configured rate to bytes per second. Returns `None` for `i64::MAX`, which means no
+/// limit.
+pub(crate) fn bytes/*>rate_limit*/(rate: i64) -> Option<u64> {
     u64::try_from(rate).ok().filter(|_| rate != i64::MAX)
 }
 
@@ -59,10 +63,10 @@ mod tests {
             Record::ConfigsChanged(ConfigsChanged { scope, changes })
         };
         assert_eq!(image.follower_rate(NodeId(1)), None);
-        let all = set(ConfigScope::Brokers, "900");
+        let for_all = set(ConfigScope::Brokers, "900");
         let _ = apply(
             &mut image,
-            &[all, set(ConfigScope::Broker(NodeId(1)), "70")],
+            &[for_all, set(ConfigScope::Broker(NodeId(1)), "70")],
         );
         let rates = [0, 1, 2].map(|node| image.follower_rate(NodeId(node)));
         assert_eq!(rates, [Some(900), Some(70), Some(900)]);

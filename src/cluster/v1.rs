@@ -1,4 +1,4 @@
-//! Version 1 of every record on disk. Frozen: a change is a new version beside it.
+//! The on-disk records of the first release. The format is frozen: a change needs a new version.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,13 @@ use crate::policy::Policy;
 use crate::record::{ConfigScope, ConfigsChanged, Node, Partition, Snapshot, TopicCreated};
 use crate::{ClusterId, Error, Kind};
 
+/// The on-disk record that sets the cluster id.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ClusterV1 {
     pub(crate) id: [u8; 16],
 }
 
+/// The first on-disk form of a [`Node`]. It is only read.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct NodeV1 {
     id: i32,
@@ -24,12 +26,14 @@ pub(crate) struct NodeV1 {
     rack: Option<String>,
 }
 
+/// The on-disk form of a [`Member`]: a node id and a replica id.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ReplicaV1 {
     node: i32,
     id: u64,
 }
 
+/// The on-disk form of a [`Partition`], without its move.
 #[derive(Archive, Serialize, Deserialize)]
 struct PartitionV1 {
     index: i32,
@@ -37,12 +41,14 @@ struct PartitionV1 {
     replicas: Vec<ReplicaV1>,
 }
 
+/// The on-disk form of one config with its value.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ConfigV1 {
     name: String,
     value: String,
 }
 
+/// The on-disk form of [`TopicCreated`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct TopicCreatedV1 {
     id: [u8; 16],
@@ -51,132 +57,145 @@ pub(crate) struct TopicCreatedV1 {
     configs: Vec<ConfigV1>,
 }
 
+/// The on-disk record that adds partitions to a topic.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct PartitionsAddedV1 {
     topic: [u8; 16],
     partitions: Vec<PartitionV1>,
 }
 
+/// The on-disk record that deletes a topic.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct TopicDeletedV1 {
     pub(crate) topic: [u8; 16],
 }
 
+/// The on-disk form of a change to one config. A `value` of `None` removes the config.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ConfigChangeV1 {
     name: String,
     value: Option<String>,
 }
 
-/// `scope` 1: `topic`; 2: every broker; 3: `node`. What the scope does not use is zero.
+/// The on-disk form of [`ConfigsChanged`] for topics and brokers.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ConfigsChangedV1 {
+    /// The resource: 1 is `topic`, 2 is all brokers, and 3 is `node`. Unused fields are zero.
     scope: u8,
     topic: [u8; 16],
     node: i32,
     changes: Vec<ConfigChangeV1>,
 }
 
+/// The on-disk record that marks all producer ids below `next` as allocated.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ProducerIdsV1 {
     pub(crate) next: i64,
 }
 
+/// The on-disk form of a feature with its finalized level.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct FeatureV1 {
     pub(crate) name: String,
     pub(crate) level: u16,
 }
 
+/// The dynamic configs of one broker, in an on-disk snapshot.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct BrokerConfigsV1 {
     node: i32,
     configs: Vec<ConfigV1>,
 }
 
+/// The first on-disk form of a [`Snapshot`]. It is only read.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV1 {
     cluster: Option<[u8; 16]>,
     nodes: Vec<NodeV1>,
     topics: Vec<TopicCreatedV1>,
-    brokers: Vec<ConfigV1>,
-    broker: Vec<BrokerConfigsV1>,
+    /// The dynamic configs for all brokers.
+    brokers/*>broker_defaults*/: Vec<ConfigV1>,
+    broker/*>broker_configs*/: Vec<BrokerConfigsV1>,
     features: Vec<FeatureV1>,
     next_group: u64,
     next_replica: u64,
     next_producer: i64,
 }
 
+/// A map from config names to their values.
 pub(crate) type Configs = BTreeMap<String, String>;
-type Changes = BTreeMap<String, Option<String>>;
+/// A map from config names to their new values. `None` removes a config.
+type Changes/*>ConfigChanges*/ = BTreeMap<String, Option<String>>;
 
-pub(crate) fn configs_out(configs: &Configs) -> Vec<ConfigV1> {
-    let one = |(name, value): (&String, &String)| ConfigV1 {
+pub(crate) fn configs_out/*>configs_to_v1*/(configs: &Configs) -> Vec<ConfigV1> {
+    let convert = |(name, value): (&String, &String)| ConfigV1 {
         name: name.clone(),
         value: value.clone(),
     };
-    configs.iter().map(one).collect()
+    configs.iter().map(convert).collect()
 }
 
-pub(crate) fn configs_in(configs: Vec<ConfigV1>) -> Configs {
+pub(crate) fn configs_in/*>configs_from_v1*/(configs: Vec<ConfigV1>) -> Configs {
     configs
         .into_iter()
-        .map(|c| (c.name, c.value))
+        .map(|config| (config.name, config.value))
         .collect_tree()
 }
 
-pub(crate) fn changes_out(changes: &Changes) -> Vec<ConfigChangeV1> {
-    let one = |(name, value): (&String, &Option<String>)| ConfigChangeV1 {
+pub(crate) fn changes_out/*>changes_to_v1*/(changes: &Changes) -> Vec<ConfigChangeV1> {
+    let convert = |(name, value): (&String, &Option<String>)| ConfigChangeV1 {
         name: name.clone(),
         value: value.clone(),
     };
-    changes.iter().map(one).collect()
+    changes.iter().map(convert).collect()
 }
 
-pub(crate) fn changes_in(changes: Vec<ConfigChangeV1>) -> Changes {
+pub(crate) fn changes_in/*>changes_from_v1*/(changes: Vec<ConfigChangeV1>) -> Changes {
     changes
         .into_iter()
-        .map(|c| (c.name, c.value))
+        .map(|config| (config.name, config.value))
         .collect_tree()
 }
 
-pub(crate) fn members_out(members: &[Member]) -> Vec<ReplicaV1> {
-    let one = |member: &Member| ReplicaV1 {
+pub(crate) fn members_out/*>members_to_v1*/(members: &[Member]) -> Vec<ReplicaV1> {
+    let convert = |member: &Member| ReplicaV1 {
         node: member.node.0,
         id: member.id,
     };
-    members.iter().map(one).collect()
+    members.iter().map(convert).collect()
 }
 
-pub(crate) fn members_in(members: Vec<ReplicaV1>) -> Vec<Member> {
-    let one = |member: ReplicaV1| Member {
+pub(crate) fn members_in/*>members_from_v1*/(members: Vec<ReplicaV1>) -> Vec<Member> {
+    let convert = |member: ReplicaV1| Member {
         node: NodeId(member.node),
         id: member.id,
     };
-    members.into_iter().map(one).collect()
+    members.into_iter().map(convert).collect()
 }
 
-fn partitions_out(partitions: &[Partition]) -> Vec<PartitionV1> {
-    let one = |p: &Partition| PartitionV1 {
-        index: p.index.0,
-        group: p.group.0,
-        replicas: members_out(&p.replicas),
+/// Converts partitions to their on-disk form. Moves are stored separately.
+fn partitions_out/*>partitions_to_v1*/(partitions: &[Partition]) -> Vec<PartitionV1> {
+    let convert = |partition: &Partition| PartitionV1 {
+        index: partition.index.0,
+        group: partition.group.0,
+        replicas: members_out(&partition.replicas),
     };
-    partitions.iter().map(one).collect()
+    partitions.iter().map(convert).collect()
 }
 
-fn partitions_in(partitions: Vec<PartitionV1>) -> Vec<Partition> {
-    let one = |p: PartitionV1| Partition {
-        index: PartitionIndex(p.index),
-        group: GroupId(p.group),
-        replicas: members_in(p.replicas),
+/// Converts partitions from their on-disk form, which has no moves.
+fn partitions_in/*>partitions_from_v1*/(partitions: Vec<PartitionV1>) -> Vec<Partition> {
+    let convert = |partition: PartitionV1| Partition {
+        index: PartitionIndex(partition.index),
+        group: GroupId(partition.group),
+        replicas: members_in(partition.replicas),
         moving: None,
     };
-    partitions.into_iter().map(one).collect()
+    partitions.into_iter().map(convert).collect()
 }
 
-impl From<(&NodeId, &Configs)> for BrokerConfigsV1 {
-    fn from((node, configs): (&NodeId, &Configs)) -> Self {
+impl BrokerConfigsV1 {
+    pub(crate) fn new(node: NodeId, configs: &Configs) -> Self {
         Self {
             node: node.0,
             configs: configs_out(configs),
@@ -245,7 +264,7 @@ impl From<&ConfigsChanged> for ConfigsChangedV1 {
             ConfigScope::Topic(topic) => (1, topic.0, 0),
             ConfigScope::Brokers => (2, [0; 16], 0),
             ConfigScope::Broker(node) => (3, [0; 16], node.0),
-            ConfigScope::Group(_) => unreachable!("a group has a kind of record of its own"),
+            ConfigScope::Group(_) => unreachable!("group configs have their own record kind"),
         };
         Self {
             scope,
@@ -265,8 +284,8 @@ impl TryFrom<ConfigsChangedV1> for ConfigsChanged {
             2 => ConfigScope::Brokers,
             3 => ConfigScope::Broker(NodeId(changed.node)),
             other => {
-                let why = format!("a change of configurations of an unknown scope {other}");
-                return Err(Error::new(Kind::Malformed, why));
+                let message = format!("a config change has the unknown scope {other}");
+                return Err(Error::new(Kind::Malformed, message));
             }
         };
         Ok(Self {
@@ -277,17 +296,17 @@ impl TryFrom<ConfigsChangedV1> for ConfigsChanged {
 }
 
 impl From<SnapshotV1> for Snapshot {
-    fn from(image: SnapshotV1) -> Self {
+    fn from(stored: SnapshotV1) -> Self {
         Self {
-            cluster: image.cluster.map(ClusterId),
-            members_most: u32::try_from(image.nodes.len()).unwrap_or(u32::MAX),
-            nodes: image.nodes.into_iter().map(Node::from).collect(),
+            cluster: stored.cluster.map(ClusterId),
+            members_most: u32::try_from(stored.nodes.len()).unwrap_or(u32::MAX),
+            nodes: stored.nodes.into_iter().map(Node::from).collect(),
             voters: Vec::new(),
             learners: Vec::new(),
             admitted: Vec::new(),
-            topics: image.topics.into_iter().map(TopicCreated::from).collect(),
-            brokers: configs_in(image.brokers),
-            broker: image.broker.into_iter().map(Into::into).collect_tree(),
+            topics: stored.topics.into_iter().map(TopicCreated::from).collect(),
+            brokers: configs_in(stored.brokers),
+            broker: stored.broker.into_iter().map(Into::into).collect_tree(),
             groups: BTreeMap::new(),
             pinned: Vec::new(),
             mirrors: Vec::new(),
@@ -295,17 +314,17 @@ impl From<SnapshotV1> for Snapshot {
             policy: Policy::default(),
             files: Vec::new(),
             cluster_settings: None,
-            features: image
+            features: stored
                 .features
                 .into_iter()
-                .map(|f| (f.name, f.level))
+                .map(|feature| (feature.name, feature.level))
                 .collect_tree(),
-            next_group: GroupId(image.next_group),
-            next_replica: image.next_replica,
+            next_group: GroupId(stored.next_group),
+            next_replica: stored.next_replica,
             next_node: 0,
             changes: 0,
             members_epoch: 0,
-            next_producer: image.next_producer,
+            next_producer: stored.next_producer,
         }
     }
 }

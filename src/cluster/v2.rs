@@ -1,5 +1,5 @@
-//! What a cluster of several nodes added to the records on disk. Frozen: a change is a new version
-//! beside it.
+//! The on-disk records that were added for clusters of several nodes. The format is frozen: a
+//! change needs a new version.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,12 +18,14 @@ use crate::v1::{
 };
 use crate::{ClusterId, Error, Kind};
 
+/// The on-disk form of an [`Endpoint`].
 #[derive(Archive, Serialize, Deserialize)]
 struct EndpointV2 {
     host: String,
     port: u16,
 }
 
+/// The on-disk form of a [`ListenerAddress`].
 #[derive(Archive, Serialize, Deserialize)]
 struct ListenerV2 {
     name: String,
@@ -31,7 +33,7 @@ struct ListenerV2 {
     port: u16,
 }
 
-/// `state` 1: active; 2: draining; 3: leaving. Versions are inclusive.
+/// The on-disk form of a [`Node`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct NodeV2 {
     id: i32,
@@ -43,39 +45,47 @@ pub(crate) struct NodeV2 {
     peers: Option<EndpointV2>,
     native: Option<EndpointV2>,
     incarnation: u64,
+    /// The lowest feature level that the node supports.
     version_min: u16,
+    /// The highest feature level that the node supports.
     version_max: u16,
+    /// The [`NodeState`]: 1 is active, 2 is draining, and 3 is leaving.
     state: u8,
 }
 
-/// Who decides about the metadata.
+/// The on-disk record with the target voters of the metadata group. The record for its learners has
+/// the same form.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct VotersV1 {
     voters: Vec<ReplicaV1>,
 }
 
+/// The configs of one consumer group, in an on-disk snapshot.
 #[derive(Archive, Serialize, Deserialize)]
 struct GroupConfigsV2 {
     group: String,
     configs: Vec<ConfigV1>,
 }
 
-/// Configurations of one group of consumers. A change without a value removes it.
+/// The on-disk form of [`ConfigsChanged`] for a consumer group. A change without a value removes
+/// the config.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct GroupConfiguredV1 {
     group: String,
     changes: Vec<ConfigChangeV1>,
 }
 
+/// The on-disk form of a [`Snapshot`] up to feature level 2. All later versions embed it.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV2 {
     cluster: Option<[u8; 16]>,
     nodes: Vec<NodeV2>,
     voters: Vec<ReplicaV1>,
-    members_most: u32,
+    members_most/*>peak_node_count*/: u32,
     topics: Vec<TopicCreatedV1>,
-    brokers: Vec<ConfigV1>,
-    broker: Vec<BrokerConfigsV1>,
+    /// The dynamic configs for all brokers.
+    brokers/*>broker_defaults*/: Vec<ConfigV1>,
+    broker/*>broker_configs*/: Vec<BrokerConfigsV1>,
     groups: Vec<GroupConfigsV2>,
     features: Vec<FeatureV1>,
     next_group: u64,
@@ -133,8 +143,8 @@ impl TryFrom<NodeV2> for Node {
             2 => NodeState::Draining,
             3 => NodeState::Leaving,
             other => {
-                let why = format!("a node in an unknown state {other}");
-                return Err(Error::new(Kind::Malformed, why));
+                let message = format!("a node has the unknown state {other}");
+                return Err(Error::new(Kind::Malformed, message));
             }
         };
         Ok(Self {
@@ -181,7 +191,7 @@ impl GroupConfiguredV1 {
         }
     }
 
-    pub(crate) fn into_changed(self) -> ConfigsChanged {
+    pub(crate) fn into_changed/*>into_configs_changed*/(self) -> ConfigsChanged {
         ConfigsChanged {
             scope: ConfigScope::Group(self.group),
             changes: changes_in(self.changes),
@@ -202,7 +212,7 @@ impl VotersV1 {
 }
 
 impl From<&Snapshot> for SnapshotV2 {
-    fn from(image: &Snapshot) -> Self {
+    fn from(snapshot: &Snapshot) -> Self {
         let feature = |(name, level): (&String, &u16)| FeatureV1 {
             name: name.clone(),
             level: *level,
@@ -212,18 +222,18 @@ impl From<&Snapshot> for SnapshotV2 {
             configs: configs_out(configs),
         };
         Self {
-            cluster: image.cluster.map(|id| id.0),
-            nodes: image.nodes.iter().map(NodeV2::from).collect(),
-            voters: members_out(&image.voters),
-            members_most: image.members_most,
-            topics: image.topics.iter().map(TopicCreatedV1::from).collect(),
-            brokers: configs_out(&image.brokers),
-            broker: image.broker.iter().map(BrokerConfigsV1::from).collect(),
-            groups: image.groups.iter().map(group).collect(),
-            features: image.features.iter().map(feature).collect(),
-            next_group: image.next_group.0,
-            next_replica: image.next_replica,
-            next_producer: image.next_producer,
+            cluster: snapshot.cluster.map(|id| id.0),
+            nodes: snapshot.nodes.iter().map(NodeV2::from).collect(),
+            voters: members_out(&snapshot.voters),
+            members_most: snapshot.members_most,
+            topics: snapshot.topics.iter().map(TopicCreatedV1::from).collect(),
+            brokers: configs_out(&snapshot.brokers),
+            broker: snapshot.broker.iter().map(|(node, configs)| BrokerConfigsV1::new(*node, configs)).collect(),
+            groups: snapshot.groups.iter().map(group).collect(),
+            features: snapshot.features.iter().map(feature).collect(),
+            next_group: snapshot.next_group.0,
+            next_replica: snapshot.next_replica,
+            next_producer: snapshot.next_producer,
         }
     }
 }
@@ -231,21 +241,21 @@ impl From<&Snapshot> for SnapshotV2 {
 impl TryFrom<SnapshotV2> for Snapshot {
     type Error = Error;
 
-    fn try_from(image: SnapshotV2) -> Result<Self, Error> {
-        let nodes = image.nodes.into_iter().map(Node::try_from);
+    fn try_from(stored: SnapshotV2) -> Result<Self, Error> {
+        let nodes = stored.nodes.into_iter().map(Node::try_from);
         let group = |g: GroupConfigsV2| (g.group, configs_in(g.configs));
-        let features = image.features.into_iter().map(|f| (f.name, f.level));
+        let features = stored.features.into_iter().map(|f| (f.name, f.level));
         Ok(Self {
-            cluster: image.cluster.map(ClusterId),
+            cluster: stored.cluster.map(ClusterId),
             nodes: nodes.collect::<Result<_, _>>()?,
-            voters: members_in(image.voters),
+            voters: members_in(stored.voters),
             learners: Vec::new(),
             admitted: Vec::new(),
-            members_most: image.members_most,
-            topics: image.topics.into_iter().map(TopicCreated::from).collect(),
-            brokers: configs_in(image.brokers),
-            broker: image.broker.into_iter().map(Into::into).collect_tree(),
-            groups: image.groups.into_iter().map(group).collect_tree(),
+            members_most: stored.members_most,
+            topics: stored.topics.into_iter().map(TopicCreated::from).collect(),
+            brokers: configs_in(stored.brokers),
+            broker: stored.broker.into_iter().map(Into::into).collect_tree(),
+            groups: stored.groups.into_iter().map(group).collect_tree(),
             pinned: Vec::new(),
             mirrors: Vec::new(),
             pairs: Vec::new(),
@@ -253,12 +263,12 @@ impl TryFrom<SnapshotV2> for Snapshot {
             files: Vec::new(),
             cluster_settings: None,
             features: features.collect_tree(),
-            next_group: GroupId(image.next_group),
-            next_replica: image.next_replica,
+            next_group: GroupId(stored.next_group),
+            next_replica: stored.next_replica,
             next_node: 0,
             changes: 0,
             members_epoch: 0,
-            next_producer: image.next_producer,
+            next_producer: stored.next_producer,
         })
     }
 }

@@ -1,4 +1,5 @@
-//! What changing members added to the records on disk. Frozen: a change is a new version beside it.
+//! The on-disk records that were added for membership changes. The format is frozen: a change needs
+//! a new version.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -9,17 +10,20 @@ use crate::v1::{ReplicaV1, members_in, members_out};
 use crate::v2::SnapshotV2;
 use crate::{Error, Kind};
 
-/// `reason` 1: asked for; 2: a node is drained; 3: an internal topic's replicas; 4: balance.
+/// The on-disk form of a partition's [`Moving`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct MovingV1 {
     topic: [u8; 16],
     partition: i32,
     target: Vec<ReplicaV1>,
-    others: Vec<ReplicaV1>,
+    /// The replicas that may still be in the Raft group, but are neither current nor in `target`.
+    others/*>leftover_members*/: Vec<ReplicaV1>,
+    /// The [`MoveReason`]: 1 is requested, 2 is drain, 3 is missing replicas, and 4 is balance.
     reason: u8,
     epoch: u32,
 }
 
+/// The on-disk record that completes a partition's move.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct MovedV1 {
     topic: [u8; 16],
@@ -27,27 +31,33 @@ pub(crate) struct MovedV1 {
     replicas: Vec<ReplicaV1>,
 }
 
+/// The on-disk form of an [`Admitted`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct AdmittedV1 {
     node: i32,
+    /// The node's peer address, as `HOST:PORT`.
     name: String,
     incarnation: u64,
 }
 
+/// The on-disk record that removes a node.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct NodeRemovedV1 {
     pub(crate) node: i32,
 }
 
-/// `before` has all topics, as if nothing moved.
+/// The on-disk form of a [`Snapshot`] from feature level 3 on. It adds moves and joining nodes.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV3 {
-    before: SnapshotV2,
+    /// The fields of the previous version. Its topics have no moves.
+    before/*>base*/: SnapshotV2,
     moving: Vec<MovingV1>,
     learners: Vec<ReplicaV1>,
     admitted: Vec<AdmittedV1>,
     next_node: i32,
-    changes: u32,
+    /// The number of membership changes started so far.
+    changes/*>reconfiguration_count*/: u32,
+    /// The epoch of the latest change to the metadata group's members.
     members_epoch: u32,
 }
 
@@ -68,13 +78,14 @@ impl MovingV1 {
         }
     }
 
+    /// Converts to the in-memory types. Fails if the reason is unknown.
     pub(crate) fn into_parts(self) -> Result<(TopicId, PartitionIndex, Moving), Error> {
         let reason = match self.reason {
             1 => MoveReason::Asked,
             2 => MoveReason::Drain,
             3 => MoveReason::Replicas,
             4 => MoveReason::Balance,
-            other => return Err(malformed(format!("a move for an unknown reason {other}"))),
+            other => return Err(malformed(format!("a move has the unknown reason {other}"))),
         };
         let moving = Moving {
             target: members_in(self.target),
@@ -123,8 +134,8 @@ impl From<AdmittedV1> for Admitted {
 }
 
 impl From<&Snapshot> for SnapshotV3 {
-    fn from(image: &Snapshot) -> Self {
-        let moving = |topic: &TopicCreated| {
+    fn from(snapshot: &Snapshot) -> Self {
+        let moves_of = |topic: &TopicCreated| {
             let partitions = topic.partitions.iter();
             let moving = partitions.filter_map(|partition| {
                 let moving = partition.moving.as_deref()?;
@@ -133,13 +144,13 @@ impl From<&Snapshot> for SnapshotV3 {
             moving.collect::<Vec<_>>()
         };
         Self {
-            before: SnapshotV2::from(image),
-            moving: image.topics.iter().flat_map(moving).collect(),
-            learners: members_out(&image.learners),
-            admitted: image.admitted.iter().map(AdmittedV1::from).collect(),
-            next_node: image.next_node,
-            changes: image.changes,
-            members_epoch: image.members_epoch,
+            before: SnapshotV2::from(snapshot),
+            moving: snapshot.topics.iter().flat_map(moves_of).collect(),
+            learners: members_out(&snapshot.learners),
+            admitted: snapshot.admitted.iter().map(AdmittedV1::from).collect(),
+            next_node: snapshot.next_node,
+            changes: snapshot.changes,
+            members_epoch: snapshot.members_epoch,
         }
     }
 }
@@ -147,28 +158,30 @@ impl From<&Snapshot> for SnapshotV3 {
 impl TryFrom<SnapshotV3> for Snapshot {
     type Error = Error;
 
-    fn try_from(image: SnapshotV3) -> Result<Self, Error> {
-        let mut out = Self::try_from(image.before)?;
-        // They are in the order of the topics.
-        let mut topics = out.topics.iter_mut().peekable();
-        for moving in image.moving {
+    fn try_from(stored: SnapshotV3) -> Result<Self, Error> {
+        let mut snapshot = Self::try_from(stored.before)?;
+        // The moves are stored in the order of their topics, so one pass finds them all.
+        let mut topics = snapshot.topics.iter_mut().peekable();
+        for moving in stored.moving {
             let (id, index, moving) = moving.into_parts()?;
             while topics.next_if(|topic| topic.id != id).is_some() {}
             let topic = topics.peek_mut();
             let partitions = topic.map(|topic| &mut topic.partitions);
-            let at = usize::try_from(index.0).ok();
-            let partition = partitions.zip(at).and_then(|(all, at)| all.get_mut(at));
-            let partition = partition.ok_or_else(|| malformed("a move of no partition".into()))?;
+            let position = usize::try_from(index.0).ok();
+            let partition = partitions.zip(position).and_then(|(partitions, position)| partitions.get_mut(position));
+            let partition = partition.ok_or_else(|| malformed("a move refers to an unknown partition".into()))?;
             partition.moving = Some(Box::new(moving));
         }
-        out.learners = members_in(image.learners);
-        out.admitted = image.admitted.into_iter().map(Admitted::from).collect();
-        out.next_node = image.next_node;
-        (out.changes, out.members_epoch) = (image.changes, image.members_epoch);
-        Ok(out)
+        snapshot.learners = members_in(stored.learners);
+        snapshot.admitted = stored.admitted.into_iter().map(Admitted::from).collect();
+        snapshot.next_node = stored.next_node;
+        snapshot.changes = stored.changes;
+        snapshot.members_epoch = stored.members_epoch;
+        Ok(snapshot)
     }
 }
 
-fn malformed(why: String) -> Error {
-    Error::new(Kind::Malformed, why)
+/// Creates an error of the kind `Malformed`.
+fn malformed(message: String) -> Error {
+    Error::new(Kind::Malformed, message)
 }

@@ -1,4 +1,5 @@
-//! What level 5 added to the records on disk: the cluster's settings, and pinned topics. Frozen: a change is a new version beside it.
+//! The on-disk records for cluster-wide settings and pinned topics, from feature level 5 on. The
+//! format is frozen: a change needs a new version.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -9,29 +10,36 @@ use crate::config::Configs;
 use crate::record::{NodeFile, Record, Snapshot};
 use crate::v3::SnapshotV3;
 
+/// The on-disk form of a set of cluster-wide settings.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SettingsV1 {
-    /// Names and values.
+    /// The config names with their values.
     values: Vec<(String, String)>,
 }
 
+/// The on-disk form of a [`NodeFile`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct NodeFileV1 {
     node: i32,
     incarnation: u64,
     values: SettingsV1,
-    proposes: Vec<String>,
+    /// The settings that were edited in the file and are not in effect yet.
+    proposes/*>pending_edits*/: Vec<String>,
 }
 
+/// The on-disk form of a [`Snapshot`] that adds cluster-wide settings and pinned topics. It is
+/// written only as part of later versions.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV4 {
-    before: SnapshotV3,
+    /// The fields of the previous version.
+    before/*>base*/: SnapshotV3,
     files: Vec<NodeFileV1>,
     settings: Option<SettingsV1>,
-    /// The ids of topics.
+    /// The ids of the topics that are excluded from balancing.
     pinned: Vec<[u8; 16]>,
 }
 
+/// The on-disk record that excludes a topic from balancing, or includes it again.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct TopicPinnedV1 {
     pub(crate) topic: [u8; 16],
@@ -82,12 +90,12 @@ impl From<NodeFileV1> for NodeFile {
 }
 
 impl From<&Snapshot> for SnapshotV4 {
-    fn from(image: &Snapshot) -> Self {
+    fn from(snapshot: &Snapshot) -> Self {
         Self {
-            before: SnapshotV3::from(image),
-            files: image.files.iter().map(NodeFileV1::from).collect(),
-            settings: image.cluster_settings.as_ref().map(SettingsV1::new),
-            pinned: image.pinned.iter().map(|topic| topic.0).collect(),
+            before: SnapshotV3::from(snapshot),
+            files: snapshot.files.iter().map(NodeFileV1::from).collect(),
+            settings: snapshot.cluster_settings.as_ref().map(SettingsV1::new),
+            pinned: snapshot.pinned.iter().map(|topic| topic.0).collect(),
         }
     }
 }
@@ -95,12 +103,12 @@ impl From<&Snapshot> for SnapshotV4 {
 impl TryFrom<SnapshotV4> for Snapshot {
     type Error = Error;
 
-    fn try_from(image: SnapshotV4) -> Result<Self, Error> {
+    fn try_from(stored: SnapshotV4) -> Result<Self, Error> {
         Ok(Self {
-            files: image.files.into_iter().map(NodeFile::from).collect(),
-            cluster_settings: image.settings.map(SettingsV1::into_configs),
-            pinned: image.pinned.into_iter().map(TopicId).collect(),
-            ..Self::try_from(image.before)?
+            files: stored.files.into_iter().map(NodeFile::from).collect(),
+            cluster_settings: stored.settings.map(SettingsV1::into_configs),
+            pinned: stored.pinned.into_iter().map(TopicId).collect(),
+            ..Self::try_from(stored.before)?
         })
     }
 }

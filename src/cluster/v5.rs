@@ -1,6 +1,8 @@
-//! Users, ACLs and quotas on disk and between nodes, from level 5 on. Frozen: a change is a new version beside it.
+//! The format of users, ACLs and quotas on disk and between nodes, from feature level 5 on. The
+//! format is frozen: a change needs a new version.
 //!
-//! Mechanisms and the enumerations of ACLs have Kafka's numbers. Kinds of quotas have those of [`QuotaKind`].
+//! SCRAM mechanisms and the enums of ACLs are stored as Kafka's codes. Quota kinds are stored as
+//! the numbers of [`QuotaKind`].
 
 use rkyv::{Archive, Deserialize, Serialize};
 use secrecy::ExposeSecret;
@@ -14,27 +16,34 @@ use crate::record::Snapshot;
 use crate::v4::SnapshotV4;
 use crate::{Error, Kind};
 
+/// The on-disk form of a [`PolicyChange`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) enum PolicyChangeV1 {
+    /// A user's name and credentials.
     User(String, Vec<CredentialV1>),
     AclCreated(AclV1),
     AclDeleted(AclV1),
+    /// An entity and its limits, each with the number of its [`QuotaKind`].
     Quotas(EntityV1, Vec<(u8, f64)>),
     Entry(EntryV1),
 }
 
+/// The on-disk form of a [`Snapshot`] at feature level 5. It adds users, ACLs and quotas.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV5 {
-    before: SnapshotV4,
-    /// Applied to nothing, they make the users, ACLs, quotas and security entries.
+    /// The fields of the previous version.
+    before/*>base*/: SnapshotV4,
+    /// The changes that rebuild the users, ACLs, quotas and security entries from an empty state.
     policy: Vec<PolicyChangeV1>,
-    /// Of these four parts.
+    /// The change counters of the users, ACLs, quotas and security entries.
     revisions: [u64; 4],
 }
 
+/// The wire form of a [`PolicyRequest`] that a node forwards to the controller.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) enum PolicyRequestV1 {
     AlterUsers(Vec<UserChangeV1>),
+    /// The name, credentials and ACLs of the cluster's first user.
     FirstUser(String, Vec<CredentialV1>, Vec<AclV1>),
     CreateAcls(Vec<AclV1>),
     DeleteAcls(Vec<AclV1>),
@@ -42,12 +51,14 @@ pub(crate) enum PolicyRequestV1 {
         changes: Vec<QuotaChangeV1>,
         validate_only: bool,
     },
+    /// A compare-and-set of a security entry.
     SetEntry {
         expected: EntryV1,
         new: EntryV1,
     },
 }
 
+/// The serialized form of a SCRAM [`Credential`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct CredentialV1 {
     mechanism: i8,
@@ -57,13 +68,17 @@ pub(crate) struct CredentialV1 {
     server_key: Vec<u8>,
 }
 
+/// The wire form of a [`UserChange`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct UserChangeV1 {
     name: String,
+    /// The credentials to add or replace.
     set: Vec<CredentialV1>,
+    /// The codes of the SCRAM mechanisms whose credentials are deleted.
     delete: Vec<i8>,
 }
 
+/// The serialized form of an [`Acl`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct AclV1 {
     resource_type: i8,
@@ -75,23 +90,28 @@ pub(crate) struct AclV1 {
     host: String,
 }
 
-/// The outer None: the entity lacks this type. The inner None: the default.
+/// The serialized form of a [`QuotaEntity`].
 ///
-/// No user has an empty name. From level 6 on, that name says that `client_id` is an address.
+/// In each field, `None` means that the entity lacks this component, and `Some(None)` means the
+/// default. No user has an empty name. From feature level 6 on, an empty user name marks
+/// `client_id` as an IP address.
 #[derive(Archive, Serialize, Deserialize)]
-pub(crate) struct EntityV1 {
+pub(crate) struct EntityV1/*>QuotaEntityV1*/ {
     user: Option<Option<String>>,
     client_id: Option<Option<String>>,
 }
 
+/// The wire form of a [`QuotaChange`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct QuotaChangeV1 {
     entity: EntityV1,
+    /// The new limits, each with the number of its [`QuotaKind`].
     values: Vec<(u8, Option<f64>)>,
 }
 
+/// The serialized form of a [`SecurityEntry`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(crate) struct EntryV1 {
+pub(crate) struct EntryV1/*>SecurityEntryV1*/ {
     key: String,
     value: Option<Vec<u8>>,
 }
@@ -120,7 +140,7 @@ impl TryFrom<PolicyChangeV1> for PolicyChange {
             PolicyChangeV1::AclCreated(acl) => Self::AclCreated(acl.try_into()?),
             PolicyChangeV1::AclDeleted(acl) => Self::AclDeleted(acl.try_into()?),
             PolicyChangeV1::Quotas(entity, limits) => {
-                let limits = limits.into_iter().map(by_kind);
+                let limits = limits.into_iter().map(|(number, limit)| by_kind(number, limit));
                 Self::Quotas(entity.into(), limits.collect::<Result<_, _>>()?)
             }
             PolicyChangeV1::Entry(entry) => Self::Entry(entry.into()),
@@ -129,14 +149,14 @@ impl TryFrom<PolicyChangeV1> for PolicyChange {
 }
 
 impl From<&Snapshot> for SnapshotV5 {
-    fn from(image: &Snapshot) -> Self {
-        let changes = image.policy.changes();
+    fn from(snapshot: &Snapshot) -> Self {
+        let changes = snapshot.policy.changes();
         Self {
-            before: SnapshotV4::from(image),
+            before: SnapshotV4::from(snapshot),
             policy: changes
                 .map(|change| PolicyChangeV1::from(&change))
                 .collect(),
-            revisions: image.policy.revisions(),
+            revisions: snapshot.policy.revisions(),
         }
     }
 }
@@ -144,11 +164,11 @@ impl From<&Snapshot> for SnapshotV5 {
 impl TryFrom<SnapshotV5> for Snapshot {
     type Error = Error;
 
-    fn try_from(image: SnapshotV5) -> Result<Self, Error> {
-        let changes: Vec<PolicyChange> = all_in(image.policy)?;
+    fn try_from(stored: SnapshotV5) -> Result<Self, Error> {
+        let changes: Vec<PolicyChange> = all_in(stored.policy)?;
         Ok(Self {
-            policy: Policy::restore(&changes, image.revisions),
-            ..Self::try_from(image.before)?
+            policy: Policy::restore(&changes, stored.revisions),
+            ..Self::try_from(stored.before)?
         })
     }
 }
@@ -333,7 +353,7 @@ impl TryFrom<QuotaChangeV1> for QuotaChange {
     type Error = Error;
 
     fn try_from(change: QuotaChangeV1) -> Result<Self, Error> {
-        let values = change.values.into_iter().map(by_kind);
+        let values = change.values.into_iter().map(|(number, limit)| by_kind(number, limit));
         Ok(Self {
             entity: change.entity.into(),
             values: values.collect::<Result<_, _>>()?,
@@ -354,22 +374,26 @@ impl From<EntryV1> for SecurityEntry {
     }
 }
 
-fn all_out<'a, T, V: From<&'a T>>(all: &'a [T]) -> Vec<V> {
-    all.iter().map(V::from).collect()
+/// Converts each item to its serialized form.
+fn all_out/*>list_to_v1*/<'a, T, V: From<&'a T>>(items: &'a [T]) -> Vec<V> {
+    items.iter().map(V::from).collect()
 }
 
-fn all_in<V, T: TryFrom<V, Error = Error>>(all: Vec<V>) -> Result<Vec<T>, Error> {
-    all.into_iter().map(T::try_from).collect()
+/// Converts each item from its serialized form, and stops at the first error.
+fn all_in/*>list_from_v1*/<V, T: TryFrom<V, Error = Error>>(items: Vec<V>) -> Result<Vec<T>, Error> {
+    items.into_iter().map(T::try_from).collect()
 }
 
-fn by_kind<T>((number, value): (u8, T)) -> Result<(QuotaKind, T), Error> {
+/// Pairs `value` with the quota kind that has this number. Fails if the number is unknown.
+fn by_kind/*>with_quota_kind*/<T>(number: u8, value: T) -> Result<(QuotaKind, T), Error> {
     Ok((
         known(QuotaKind::ALL.get(usize::from(number)).copied())?,
         value,
     ))
 }
 
-fn known<T>(value: Option<T>) -> Result<T, Error> {
-    let why = "a user, an ACL or a quota has a number that this version of corelog doesn't know";
-    value.ok_or_else(|| Error::new(Kind::Malformed, why))
+/// Turns the `None` of an unknown enum code into a `Malformed` error.
+fn known/*>require_known*/<T>(value: Option<T>) -> Result<T, Error> {
+    let message = "a user, an ACL or a quota has a number that this version of corelog doesn't know";
+    value.ok_or_else(|| Error::new(Kind::Malformed, message))
 }

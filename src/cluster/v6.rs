@@ -1,4 +1,5 @@
-//! The targets of mirrored topics on disk, from level 6 on. Frozen: a change is a new version beside it.
+//! The on-disk records for the mirroring roles of topics, from feature level 6 on. The format is
+//! frozen: a change needs a new version.
 
 use corelog_base::{MirrorTarget, Role, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -7,6 +8,7 @@ use crate::record::{Record, Snapshot};
 use crate::v5::SnapshotV5;
 use crate::{Error, Kind};
 
+/// The on-disk form of a topic's [`MirrorTarget`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct MirrorV1 {
     topic: [u8; 16],
@@ -18,9 +20,11 @@ pub(crate) struct MirrorV1 {
     note: Vec<u8>,
 }
 
+/// The on-disk form of a [`Snapshot`] at feature level 6. It adds the mirroring roles.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV6 {
-    before: SnapshotV5,
+    /// The fields of the previous version.
+    before/*>base*/: SnapshotV5,
     mirrors: Vec<MirrorV1>,
 }
 
@@ -42,11 +46,12 @@ impl MirrorV1 {
         Ok(Record::Mirror(topic, target))
     }
 
+    /// Converts to the in-memory types. Fails if the role is unknown.
     fn into_parts(self) -> Result<(TopicId, MirrorTarget), Error> {
-        let why = "a topic has a role that this version of corelog doesn't know";
+        let message = "a topic has a role that this version of corelog doesn't know";
         let target = MirrorTarget {
             revision: self.revision,
-            role: Role::of_number(self.role).ok_or_else(|| Error::new(Kind::Malformed, why))?,
+            role: Role::of_number(self.role).ok_or_else(|| Error::new(Kind::Malformed, message))?,
             generation: self.generation,
             source: TopicId(self.source),
             reverse: self.reverse,
@@ -57,10 +62,10 @@ impl MirrorV1 {
 }
 
 impl From<&Snapshot> for SnapshotV6 {
-    fn from(image: &Snapshot) -> Self {
-        let mirrors = image.mirrors.iter();
+    fn from(snapshot: &Snapshot) -> Self {
+        let mirrors = snapshot.mirrors.iter();
         Self {
-            before: SnapshotV5::from(image),
+            before: SnapshotV5::from(snapshot),
             mirrors: mirrors
                 .map(|(id, target)| MirrorV1::new(*id, target))
                 .collect(),
@@ -71,11 +76,11 @@ impl From<&Snapshot> for SnapshotV6 {
 impl TryFrom<SnapshotV6> for Snapshot {
     type Error = Error;
 
-    fn try_from(image: SnapshotV6) -> Result<Self, Error> {
-        let mirrors = image.mirrors.into_iter().map(MirrorV1::into_parts);
+    fn try_from(stored: SnapshotV6) -> Result<Self, Error> {
+        let mirrors = stored.mirrors.into_iter().map(MirrorV1::into_parts);
         Ok(Self {
             mirrors: mirrors.collect::<Result<_, _>>()?,
-            ..Self::try_from(image.before)?
+            ..Self::try_from(stored.before)?
         })
     }
 }

@@ -1,5 +1,5 @@
-//! The facts about pairs of clusters on disk, from level 7 on. Frozen: a change is a new version
-//! beside it.
+//! The on-disk records for mirror patterns, exclusions and source settings, from feature level 7
+//! on. The format is frozen: a change needs a new version.
 
 use corelog_base::{
     CollectTree, Exclusion, PairChange, PairPattern, SettingsUpdate, SourceSetting, TopicId,
@@ -11,16 +11,23 @@ use crate::record::Snapshot;
 use crate::v6::SnapshotV6;
 use crate::{Error, Kind};
 
+/// The on-disk form of a [`PairChange`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) enum PairChangeV1 {
-    /// The cluster's id and the pattern; then topic, message and remedy of each finding.
+    /// Sets a pattern. Holds the source cluster's id and the pattern, and then the name, message
+    /// and remedy of each unmirrored topic.
     SetPattern([String; 2], Vec<[String; 3]>),
+    /// Removes a pattern. Holds the source cluster's id and the pattern.
     RemovePattern([String; 2]),
+    /// Excludes a topic from mirroring. Holds its name and the result of [`Exclusion::to_parts`].
     Exclude(String, i8, [u8; 16]),
+    /// Removes the exclusion of the topic with this name.
     Include(String),
+    /// Stores the settings of a mirror's source topic.
     FollowSettings(SettingsUpdateV1),
 }
 
+/// The on-disk form of a [`SettingsUpdate`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SettingsUpdateV1 {
     topic: String,
@@ -31,6 +38,7 @@ pub(crate) struct SettingsUpdateV1 {
     replaces_overrides: bool,
 }
 
+/// The on-disk form of a [`SourceSetting`], with its config name.
 #[derive(Archive, Serialize, Deserialize)]
 struct SourceSettingV1 {
     key: String,
@@ -39,9 +47,12 @@ struct SourceSettingV1 {
     is_overridden: bool,
 }
 
+/// The on-disk form of a [`Snapshot`] at feature level 7. It adds mirror patterns, exclusions and
+/// source settings.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV7 {
-    before: SnapshotV6,
+    /// The fields of the previous version.
+    before/*>base*/: SnapshotV6,
     pairs: Vec<PairChangeV1>,
 }
 
@@ -50,7 +61,7 @@ impl From<PairChange> for PairChangeV1 {
         let key = |pattern: PairPattern| [pattern.source_cluster, pattern.pattern];
         match change {
             PairChange::SetPattern(pattern, unmirrored) => {
-                let texts = |one: UnmirroredTopic| [one.topic, one.message, one.remedy];
+                let texts = |finding: UnmirroredTopic| [finding.topic, finding.message, finding.remedy];
                 Self::SetPattern(key(pattern), unmirrored.into_iter().map(texts).collect())
             }
             PairChange::RemovePattern(pattern) => Self::RemovePattern(key(pattern)),
@@ -134,10 +145,10 @@ impl From<SettingsUpdateV1> for SettingsUpdate {
 }
 
 impl From<&Snapshot> for SnapshotV7 {
-    fn from(image: &Snapshot) -> Self {
+    fn from(snapshot: &Snapshot) -> Self {
         Self {
-            before: SnapshotV6::from(image),
-            pairs: image.pairs.iter().cloned().map(Into::into).collect(),
+            before: SnapshotV6::from(snapshot),
+            pairs: snapshot.pairs.iter().cloned().map(Into::into).collect(),
         }
     }
 }
@@ -145,11 +156,11 @@ impl From<&Snapshot> for SnapshotV7 {
 impl TryFrom<SnapshotV7> for Snapshot {
     type Error = Error;
 
-    fn try_from(image: SnapshotV7) -> Result<Self, Error> {
-        let pairs = image.pairs.into_iter().map(PairChange::try_from);
+    fn try_from(stored: SnapshotV7) -> Result<Self, Error> {
+        let pairs = stored.pairs.into_iter().map(PairChange::try_from);
         Ok(Self {
             pairs: pairs.collect::<Result<_, _>>()?,
-            ..Self::try_from(image.before)?
+            ..Self::try_from(stored.before)?
         })
     }
 }

@@ -1,7 +1,8 @@
-//! The table of broker configurations that DescribeConfigs lists.
+//! The table of broker configs that DescribeConfigs lists.
 //!
-//! `Told` rows say what this broker does under the name that tools know; they cannot be set, for
-//! nothing would read them. `File` rows are read at start, `Dynamic` ones at any time.
+//! Informational rows report this broker's behaviour under the name that tools expect. They can't
+//! be set, because nothing would read them. Static rows are read at startup, and dynamic rows at
+//! any time.
 
 use super::topic::{CODECS, DURABILITIES, POLICIES, TIMESTAMPS, topic_definitions};
 use super::types::find;
@@ -9,9 +10,10 @@ use super::{Access, Check, ConfigType, ConnectionLimits, Definition};
 use Access::{Dynamic, File, Told};
 use ConfigType::{Boolean, Double, Int, List, Long, Short, String};
 
-const MAX: i64 = i64::MAX;
+const MAX/*>LONG_MAX*/: i64 = i64::MAX;
 const INT_MAX: i64 = i32::MAX as i64;
 
+/// Defines a broker config.
 const fn row(
     name: &'static str,
     kind: ConfigType,
@@ -31,7 +33,8 @@ const fn row(
     }
 }
 
-const fn told(
+/// Defines a read-only broker config that only reports the broker's behaviour.
+const fn told/*>informational*/(
     name: &'static str,
     kind: ConfigType,
     default: Option<&'static str>,
@@ -40,20 +43,26 @@ const fn told(
     row(name, kind, default, Check::Any, Told, documentation)
 }
 
-const DEFAULT_OF_TOPICS: &str = "The default of the topic configuration of the same meaning.";
-const NOT_READ: &str = "The default of a topic configuration that has no effect here.";
+/// The placeholder documentation of a config that is the default of a topic config.
+/// [`Definition::meaning`] replaces it with that config's text.
+const DEFAULT_OF_TOPICS/*>DOC_TOPIC_DEFAULT*/: &str = "The default of the topic configuration of the same meaning.";
+/// The documentation of a config that is accepted but ignored. [`Definition::is_obeyed`] recognizes
+/// such configs by this text.
+const NOT_READ/*>DOC_NO_EFFECT*/: &str = "The default of a topic configuration that has no effect here.";
 
-/// Of Kafka's selectors, the one that reads from the nearest replica.
-pub(crate) const NEAREST: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-/// Only the metadata may say it, for one broker: the controller doesn't read the files of other nodes.
-pub(crate) const CORDONED: &str = "cordoned.log.dirs";
-const SELECTORS: &[&str] = &[
+/// The value of `replica.selector.class` that lets consumers fetch from a replica in their rack.
+pub(crate) const NEAREST/*>RACK_AWARE_SELECTOR*/: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+/// The config that stops a broker from getting new replicas. It can only be set dynamically, for
+/// one broker, because the controller doesn't read the files of other nodes.
+pub(crate) const CORDONED/*>CORDONED_LOG_DIRS*/: &str = "cordoned.log.dirs";
+/// The accepted values of `replica.selector.class`.
+const SELECTORS/*>REPLICA_SELECTORS*/: &[&str] = &[
     "",
     "org.apache.kafka.common.replica.LeaderSelector",
     NEAREST,
 ];
 
-/// Sorted by name.
+/// All broker configs, sorted by name.
 static DEFINITIONS: &[Definition] = &[
     told(
         "advertised.listeners",
@@ -67,7 +76,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("true"),
         Check::Any,
         File,
-        "Whether asking for a topic's metadata creates it. Off by default when the broker listens beyond loopback.",
+        "Whether requesting a topic's metadata creates it. Off by default when the broker listens beyond loopback.",
     ),
     told(
         "auto.leader.rebalance.enable",
@@ -148,7 +157,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("true"),
         Check::Any,
         Dynamic,
-        "Whether compressed batches are read before they are stored: one that consumers could not read, or that holds other records than it says, is refused. Without it the largest timestamp that such a batch names is believed.",
+        "Whether compressed batches are validated before they are stored. A batch is refused if consumers could not read it, or if its records don't match its header. Without the check, the header's largest timestamp is trusted.",
     ),
     row(
         "corelog.durability",
@@ -172,7 +181,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("1"),
         Check::Range(1, 32_767),
         File,
-        "How many replicas the partitions of a topic have that is created without a factor. The default is 3 as soon as the cluster has ever had three members.",
+        "The replication factor of a topic that is created without one. The default is 3 as soon as the cluster has ever had three members.",
     ),
     row(
         "delete.topic.enable",
@@ -196,7 +205,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("dlq."),
         Check::Any,
         Dynamic,
-        "How the names of dead-letter topics must start. Empty: any name will do.",
+        "The required prefix of dead-letter topic names. If empty, any name is allowed.",
     ),
     told(
         "fetch.max.bytes",
@@ -210,7 +219,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("9223372036854775807"),
         Check::Range(0, MAX),
         Dynamic,
-        "What this broker may be sent per second for its replicas that catch up, in bytes: of all partitions, or of those that follower.replication.throttled.replicas of their topics names.",
+        "The bytes per second that this broker may receive for replicas that are catching up. It applies to all partitions, or to those listed in their topic's follower.replication.throttled.replicas.",
     ),
     row(
         "group.consumer.heartbeat.interval.ms",
@@ -218,7 +227,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("5000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "Heartbeat of members of consumer groups.",
+        "The heartbeat interval for members of consumer groups.",
     ),
     row(
         "group.consumer.max.heartbeat.interval.ms",
@@ -226,7 +235,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("15000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The highest that consumer.heartbeat.interval.ms of a group may be.",
+        "The upper limit for a group's consumer.heartbeat.interval.ms.",
     ),
     row(
         "group.consumer.max.session.timeout.ms",
@@ -234,7 +243,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("60000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The highest that consumer.session.timeout.ms of a group may be.",
+        "The upper limit for a group's consumer.session.timeout.ms.",
     ),
     row(
         "group.consumer.min.heartbeat.interval.ms",
@@ -242,7 +251,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("5000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The lowest that consumer.heartbeat.interval.ms of a group may be.",
+        "The lower limit for a group's consumer.heartbeat.interval.ms.",
     ),
     row(
         "group.consumer.min.session.timeout.ms",
@@ -250,7 +259,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("45000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The lowest that consumer.session.timeout.ms of a group may be.",
+        "The lower limit for a group's consumer.session.timeout.ms.",
     ),
     row(
         "group.consumer.session.timeout.ms",
@@ -258,7 +267,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("45000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "Session of members of consumer groups.",
+        "The session timeout for members of consumer groups.",
     ),
     row(
         "group.initial.rebalance.delay.ms",
@@ -274,7 +283,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("1800000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The longest session that a member may ask for.",
+        "The longest session timeout that a member may request.",
     ),
     row(
         "group.max.size",
@@ -290,7 +299,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("6000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The shortest session that a member may ask for.",
+        "The shortest session timeout that a member may request.",
     ),
     row(
         "group.share.delivery.count.limit",
@@ -298,7 +307,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("5"),
         Check::Range(2, 25),
         Dynamic,
-        "After so many deliveries, a share group gives a record up.",
+        "The maximum number of delivery attempts for a record in a share group.",
     ),
     row(
         "group.share.heartbeat.interval.ms",
@@ -306,7 +315,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("5000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "Heartbeat of members of share groups.",
+        "The heartbeat interval for members of share groups.",
     ),
     row(
         "group.share.max.delivery.count.limit",
@@ -314,7 +323,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("10"),
         Check::Range(2, 25),
         Dynamic,
-        "The highest that share.delivery.count.limit of a group may be.",
+        "The upper limit for a group's share.delivery.count.limit.",
     ),
     row(
         "group.share.max.heartbeat.interval.ms",
@@ -322,7 +331,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("15000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The highest that share.heartbeat.interval.ms of a group may be.",
+        "The upper limit for a group's share.heartbeat.interval.ms.",
     ),
     row(
         "group.share.max.partition.max.record.locks",
@@ -330,7 +339,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("4000"),
         Check::Range(100, 10_000),
         Dynamic,
-        "The highest that share.partition.max.record.locks of a group may be.",
+        "The upper limit for a group's share.partition.max.record.locks.",
     ),
     row(
         "group.share.max.record.lock.duration.ms",
@@ -338,7 +347,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("60000"),
         Check::Range(1000, 3_600_000),
         Dynamic,
-        "The highest that share.record.lock.duration.ms of a group may be.",
+        "The upper limit for a group's share.record.lock.duration.ms.",
     ),
     row(
         "group.share.max.session.timeout.ms",
@@ -346,7 +355,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("60000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The highest that share.session.timeout.ms of a group may be.",
+        "The upper limit for a group's share.session.timeout.ms.",
     ),
     row(
         "group.share.min.delivery.count.limit",
@@ -354,7 +363,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("2"),
         Check::Range(2, 25),
         Dynamic,
-        "The lowest that share.delivery.count.limit of a group may be.",
+        "The lower limit for a group's share.delivery.count.limit.",
     ),
     row(
         "group.share.min.heartbeat.interval.ms",
@@ -362,7 +371,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("5000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The lowest that share.heartbeat.interval.ms of a group may be.",
+        "The lower limit for a group's share.heartbeat.interval.ms.",
     ),
     row(
         "group.share.min.partition.max.record.locks",
@@ -370,7 +379,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("100"),
         Check::Range(100, 10_000),
         Dynamic,
-        "The lowest that share.partition.max.record.locks of a group may be.",
+        "The lower limit for a group's share.partition.max.record.locks.",
     ),
     row(
         "group.share.min.record.lock.duration.ms",
@@ -378,7 +387,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("15000"),
         Check::Range(1000, 3_600_000),
         Dynamic,
-        "The lowest that share.record.lock.duration.ms of a group may be.",
+        "The lower limit for a group's share.record.lock.duration.ms.",
     ),
     row(
         "group.share.min.session.timeout.ms",
@@ -386,7 +395,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("45000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The lowest that share.session.timeout.ms of a group may be.",
+        "The lower limit for a group's share.session.timeout.ms.",
     ),
     row(
         "group.share.partition.max.record.locks",
@@ -394,7 +403,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("2000"),
         Check::Range(100, 10_000),
         Dynamic,
-        "How many records of a partition may be under way in a share group.",
+        "How many records of a partition may be in flight in a share group.",
     ),
     row(
         "group.share.record.lock.duration.ms",
@@ -410,7 +419,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("45000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "Session of members of share groups.",
+        "The session timeout for members of share groups.",
     ),
     row(
         "group.streams.heartbeat.interval.ms",
@@ -418,7 +427,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("5000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "Heartbeat of members of streams groups.",
+        "The heartbeat interval for members of streams groups.",
     ),
     row(
         "group.streams.initial.rebalance.delay.ms",
@@ -434,7 +443,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("15000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The highest that streams.heartbeat.interval.ms of a group may be.",
+        "The upper limit for a group's streams.heartbeat.interval.ms.",
     ),
     row(
         "group.streams.max.session.timeout.ms",
@@ -442,7 +451,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("60000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The highest that streams.session.timeout.ms of a group may be.",
+        "The upper limit for a group's streams.session.timeout.ms.",
     ),
     row(
         "group.streams.max.standby.replicas",
@@ -450,7 +459,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("2"),
         Check::Range(0, INT_MAX),
         Dynamic,
-        "The highest that streams.num.standby.replicas of a group may be.",
+        "The upper limit for a group's streams.num.standby.replicas.",
     ),
     row(
         "group.streams.min.heartbeat.interval.ms",
@@ -458,7 +467,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("5000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The lowest that streams.heartbeat.interval.ms of a group may be.",
+        "The lower limit for a group's streams.heartbeat.interval.ms.",
     ),
     row(
         "group.streams.min.session.timeout.ms",
@@ -466,7 +475,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("45000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The lowest that streams.session.timeout.ms of a group may be.",
+        "The lower limit for a group's streams.session.timeout.ms.",
     ),
     row(
         "group.streams.num.standby.replicas",
@@ -474,7 +483,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("0"),
         Check::Range(0, INT_MAX),
         Dynamic,
-        "How many standby replicas of the state of each task other instances of an application of Kafka Streams keep.",
+        "The number of standby replicas for each task of a Kafka Streams application.",
     ),
     row(
         "group.streams.session.timeout.ms",
@@ -482,7 +491,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("45000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "Session of members of streams groups.",
+        "The session timeout for members of streams groups.",
     ),
     told(
         "inter.broker.listener.name",
@@ -496,7 +505,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("9223372036854775807"),
         Check::Range(0, MAX),
         Dynamic,
-        "What this broker sends per second to replicas that catch up, in bytes: of all partitions, or of those that leader.replication.throttled.replicas of their topics names.",
+        "The bytes per second that this broker may send to replicas that are catching up. It applies to all partitions, or to those listed in their topic's leader.replication.throttled.replicas.",
     ),
     told(
         "listener.security.protocol.map",
@@ -516,7 +525,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("15000"),
         Check::Range(0, MAX),
         Dynamic,
-        "How often a compacted partition is looked at; at most once a second.",
+        "How often a compacted partition is checked for compaction; at most once a second.",
     ),
     row(
         "log.cleaner.delete.retention.ms",
@@ -671,7 +680,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("300000"),
         Check::Range(1, MAX),
         File,
-        "A record that was written within this time is not deleted by its age, however old it says that it is.",
+        "A record that was written within this time is not deleted by time-based retention, whatever its timestamp.",
     ),
     row(
         "log.retention.hours",
@@ -679,7 +688,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("168"),
         Check::Bound(INT_MAX),
         File,
-        "The default of retention.ms, in hours; log.retention.minutes and log.retention.ms come before it.",
+        "The default of retention.ms, in hours; log.retention.minutes and log.retention.ms take precedence.",
     ),
     row(
         "log.retention.minutes",
@@ -687,7 +696,7 @@ static DEFINITIONS: &[Definition] = &[
         None,
         Check::Bound(INT_MAX),
         File,
-        "The default of retention.ms, in minutes; log.retention.ms comes before it.",
+        "The default of retention.ms, in minutes; log.retention.ms takes precedence.",
     ),
     row(
         "log.retention.ms",
@@ -703,7 +712,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("168"),
         Check::Range(1, INT_MAX),
         File,
-        "The default of segment.ms, in hours; log.roll.ms comes before it.",
+        "The default of segment.ms, in hours; log.roll.ms takes precedence.",
     ),
     row(
         "log.roll.jitter.hours",
@@ -793,7 +802,7 @@ static DEFINITIONS: &[Definition] = &[
         "metadata.log.dir",
         String,
         None,
-        "The metadata lies in the data directory with everything else.",
+        "The metadata is stored in the data directory with everything else.",
     ),
     row(
         "min.insync.replicas",
@@ -835,7 +844,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("1"),
         Check::Range(1, INT_MAX),
         File,
-        "How many partitions a topic has that is created without a count.",
+        "The partition count of a topic that is created without one.",
     ),
     told(
         "num.recovery.threads.per.data.dir",
@@ -885,19 +894,19 @@ static DEFINITIONS: &[Definition] = &[
         Some("1"),
         Check::Range(1, 32_767),
         File,
-        "Replicas of __consumer_offsets and __share_group_state, when they are made. The default is 3 as soon as the cluster has ever had three members.",
+        "Replicas of __consumer_offsets and __share_group_state, when they are created. The default is 3 as soon as the cluster has ever had three members.",
     ),
     told(
         "offsets.topic.segment.bytes",
         Int,
         Some("104857600"),
-        "Segments of __consumer_offsets.",
+        "The segment size of __consumer_offsets.",
     ),
     told(
         "process.roles",
         List,
         Some("broker,controller"),
-        "Every node is both.",
+        "Every node is both a broker and a controller.",
     ),
     row(
         "producer.id.expiration.ms",
@@ -905,7 +914,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("86400000"),
         Check::Range(1, INT_MAX),
         File,
-        "An idempotent producer that writes nothing for this long is forgotten.",
+        "The state of an idempotent producer expires after this long without a write.",
     ),
     told(
         "queued.max.requests",
@@ -947,7 +956,7 @@ static DEFINITIONS: &[Definition] = &[
         "sasl.enabled.mechanisms",
         List,
         Some(""),
-        "Not told here: a listener names its mechanisms in the SASL handshake.",
+        "Not reported here: a listener names its mechanisms in the SASL handshake.",
     ),
     told(
         "security.inter.broker.protocol",
@@ -981,13 +990,13 @@ static DEFINITIONS: &[Definition] = &[
         Some("900000"),
         Check::Range(1, INT_MAX),
         Dynamic,
-        "The longest transaction that a producer may ask for.",
+        "The longest transaction timeout that a producer may request.",
     ),
     told(
         "transaction.state.log.min.isr",
         Int,
         Some("1"),
-        "Of __transaction_state.",
+        "The minimum ISR of __transaction_state.",
     ),
     row(
         "transaction.state.log.num.partitions",
@@ -1003,7 +1012,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("1"),
         Check::Range(1, 32_767),
         File,
-        "Replicas of __transaction_state, when it is made. The default is 3 as soon as the cluster has ever had three members.",
+        "Replicas of __transaction_state, when it is created. The default is 3 as soon as the cluster has ever had three members.",
     ),
     row(
         "transactional.id.expiration.ms",
@@ -1027,8 +1036,9 @@ static DEFINITIONS: &[Definition] = &[
 ];
 
 impl Definition {
-    /// What users are told. The default of a topic setting has the text of that setting.
-    pub fn meaning(&self) -> &'static str {
+    /// Returns the documentation for users. A broker config that is the default of a topic config
+    /// has the text of that topic config.
+    pub fn meaning/*>description*/(&self) -> &'static str {
         if self.documentation != DEFAULT_OF_TOPICS {
             return self.documentation;
         }
@@ -1037,17 +1047,18 @@ impl Definition {
         topic.unwrap_or(self).documentation
     }
 
-    /// Whether the broker does what a configuration file says under this name.
-    pub fn is_obeyed(&self) -> bool {
+    /// Returns whether this broker config takes effect when it is set in a configuration file.
+    pub fn is_obeyed/*>is_applied_from_file*/(&self) -> bool {
         self.access != Told && self.documentation != NOT_READ && self.name != CORDONED
     }
 }
 
-/// Every broker configuration that is listed, sorted by name.
+/// Returns the definitions of all broker configs, sorted by name.
 pub fn broker_definitions() -> &'static [Definition] {
     DEFINITIONS
 }
 
+/// Looks up a broker config by name.
 pub(crate) fn broker_definition(name: &str) -> Option<&'static Definition> {
     find(DEFINITIONS, name)
 }
@@ -1057,7 +1068,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sorted_and_sound() {
+    fn sorted_and_sound/*>the_table_is_sorted_and_its_defaults_are_valid*/() {
         assert!(DEFINITIONS.is_sorted_by(|a, b| a.name < b.name));
         for definition in DEFINITIONS {
             let name = definition.name;

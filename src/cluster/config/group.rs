@@ -1,17 +1,19 @@
-//! The table of configurations of groups: all of Kafka 4.4's.
+//! The table of group configs, which has all those of Kafka 4.4.
 
 use super::types::find;
 use super::{Access, Check, ConfigType, Definition};
 use ConfigType::{Boolean, Int, List, Long, String};
 
+/// The group config that names the dead-letter topic of a share group.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 const INT_MAX: i64 = i32::MAX as i64;
-const AT_ONCE: &str = "Accepted without effect: partitions are assigned at once.";
-const TASKS_AT_ONCE: &str = "Accepted without effect: tasks are assigned at once.";
-const NO_WARMUPS: &str =
+const AT_ONCE/*>DOC_IMMEDIATE_ASSIGNMENT*/: &str = "Accepted without effect: partitions are assigned at once.";
+const TASKS_AT_ONCE/*>DOC_IMMEDIATE_TASK_ASSIGNMENT*/: &str = "Accepted without effect: tasks are assigned at once.";
+const NO_WARMUPS/*>DOC_NO_WARMUPS*/: &str =
     "Accepted without effect: as with Kafka 4.4, tasks move without a warm-up.";
 
+/// Defines a group config.
 const fn row(
     name: &'static str,
     kind: ConfigType,
@@ -31,7 +33,8 @@ const fn row(
     }
 }
 
-const fn idle(
+/// Defines a group config that is accepted but doesn't change the broker's behaviour.
+const fn idle/*>ignored*/(
     name: &'static str,
     kind: ConfigType,
     default: &'static str,
@@ -40,7 +43,7 @@ const fn idle(
     row(name, kind, default, Check::Any, &[], documentation)
 }
 
-/// Sorted by name.
+/// All group configs, sorted by name.
 static DEFINITIONS: &[Definition] = &[
     idle("consumer.assignment.interval.ms", Int, "1000", AT_ONCE),
     idle("consumer.assignor.offload.enable", Boolean, "true", AT_ONCE),
@@ -50,7 +53,7 @@ static DEFINITIONS: &[Definition] = &[
         "5000",
         Check::Range(1, INT_MAX),
         &[("group.consumer.heartbeat.interval.ms", 1)],
-        "How often members of a consumer group of the new protocol beat.",
+        "How often members of a consumer group of the new protocol send heartbeats.",
     ),
     row(
         "consumer.session.timeout.ms",
@@ -58,7 +61,7 @@ static DEFINITIONS: &[Definition] = &[
         "45000",
         Check::Range(1, INT_MAX),
         &[("group.consumer.session.timeout.ms", 1)],
-        "After so much silence, a member of a consumer group of the new protocol is lost.",
+        "After this long without a heartbeat, a member of a consumer group of the new protocol is removed.",
     ),
     row(
         "errors.deadletterqueue.copy.record.enable",
@@ -66,7 +69,7 @@ static DEFINITIONS: &[Definition] = &[
         "false",
         Check::Any,
         &[],
-        "Whether a dead letter has the key and value of its record. Otherwise it has only the headers that say where the record is.",
+        "Whether a dead letter has the key and value of its record. Otherwise it has only the headers that locate the record.",
     ),
     row(
         DEAD_LETTER_TOPIC,
@@ -92,7 +95,7 @@ static DEFINITIONS: &[Definition] = &[
         "5",
         Check::Range(2, 25),
         &[("group.share.delivery.count.limit", 1)],
-        "After so many deliveries, a record is given up.",
+        "The maximum number of delivery attempts for a record.",
     ),
     row(
         "share.heartbeat.interval.ms",
@@ -100,7 +103,7 @@ static DEFINITIONS: &[Definition] = &[
         "5000",
         Check::Range(1, INT_MAX),
         &[("group.share.heartbeat.interval.ms", 1)],
-        "How often members of a share group beat.",
+        "How often members of a share group send heartbeats.",
     ),
     row(
         "share.isolation.level",
@@ -116,7 +119,7 @@ static DEFINITIONS: &[Definition] = &[
         "2000",
         Check::Range(100, 10_000),
         &[("group.share.partition.max.record.locks", 1)],
-        "How many records of a partition may be under way in a share group.",
+        "How many records of a partition may be in flight in a share group.",
     ),
     row(
         "share.record.lock.duration.ms",
@@ -140,7 +143,7 @@ static DEFINITIONS: &[Definition] = &[
         "45000",
         Check::Range(1, INT_MAX),
         &[("group.share.session.timeout.ms", 1)],
-        "After so much silence, a member of a share group is lost.",
+        "After this long without a heartbeat, a member of a share group is removed.",
     ),
     idle("streams.acceptable.recovery.lag", Long, "10000", NO_WARMUPS),
     idle("streams.assignment.interval.ms", Int, "1000", TASKS_AT_ONCE),
@@ -150,7 +153,7 @@ static DEFINITIONS: &[Definition] = &[
         "",
         Check::OneOf(&["", "sticky"]),
         &[],
-        "What gives tasks to the members of a streams group: there is one way, sticky.",
+        "The task assignor of a streams group. Only sticky is available.",
     ),
     idle(
         "streams.assignor.offload.enable",
@@ -164,7 +167,7 @@ static DEFINITIONS: &[Definition] = &[
         "5000",
         Check::Range(1, INT_MAX),
         &[("group.streams.heartbeat.interval.ms", 1)],
-        "How often members of a streams group beat.",
+        "How often members of a streams group send heartbeats.",
     ),
     row(
         "streams.initial.rebalance.delay.ms",
@@ -180,14 +183,14 @@ static DEFINITIONS: &[Definition] = &[
         "0",
         Check::Range(0, INT_MAX),
         &[("group.streams.num.standby.replicas", 1)],
-        "How many standby replicas of the state of each task other instances of the application keep.",
+        "The number of standby replicas for each task, on other instances of the application.",
     ),
     idle("streams.num.warmup.replicas", Int, "2", NO_WARMUPS),
     idle(
         "streams.rack.aware.assignment.tags",
         List,
         "",
-        "Accepted without effect: replicas go to the instances with the least to do.",
+        "Accepted without effect: replicas go to the least loaded instances.",
     ),
     row(
         "streams.session.timeout.ms",
@@ -195,12 +198,12 @@ static DEFINITIONS: &[Definition] = &[
         "45000",
         Check::Range(1, INT_MAX),
         &[("group.streams.session.timeout.ms", 1)],
-        "After so much silence, a member of a streams group is lost.",
+        "After this long without a heartbeat, a member of a streams group is removed.",
     ),
     idle("streams.task.offset.interval.ms", Int, "60000", NO_WARMUPS),
 ];
 
-/// Every configuration that a group has, sorted by name.
+/// Returns the definitions of all group configs, sorted by name.
 pub fn group_definitions() -> &'static [Definition] {
     DEFINITIONS
 }
@@ -209,10 +212,12 @@ pub(crate) fn find_group_definition(name: &str) -> Option<&'static Definition> {
     find(DEFINITIONS, name)
 }
 
+/// Returns the definition of a group config that is known to exist.
+///
 /// # Panics
-/// If the table does not have the name.
+/// If the table doesn't have the name.
 pub(crate) fn group_definition(name: &str) -> &'static Definition {
-    find_group_definition(name).expect("a name of the table")
+    find_group_definition(name).expect("the config is in the table")
 }
 
 #[cfg(test)]

@@ -1,70 +1,78 @@
-//! The layers through which a configuration is found.
+//! Resolves the effective value of a config through the layers in which it can be set.
 
 use std::collections::BTreeMap;
 
 use super::{Access, Definition, Local, broker_definition, is_shared};
 
-/// Values by the names of their configurations.
+/// A map from config names to their values.
 pub(crate) type Configs = BTreeMap<String, String>;
 
-/// Where a value comes from. The names and the order are Kafka's.
+/// The layer that a config value comes from. The names and the order are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConfigSource {
     /// Set on the topic.
     DynamicTopic,
     /// Set on the group.
     DynamicGroup,
-    /// Set on this broker while it runs.
+    /// Set dynamically for one broker.
     DynamicBroker,
-    /// Set on all brokers while they run.
+    /// Set dynamically for all brokers.
     DynamicDefaultBroker,
-    /// From the node's configuration file or command line.
+    /// Set in the node's configuration file or on its command line.
     StaticBroker,
     Default,
-    /// The level of a logger: Kafka's tools show those of this source alone.
+    /// A logger's level. Kafka's tools show only the levels that have this source.
     DynamicBrokerLogger,
 }
 
-/// What lies below a topic's own configurations, for this node: the broker's dynamic ones, those
-/// of all brokers, the configuration file, and the defaults. For a setting that belongs to the cluster, the cluster's
-/// record takes the place of the file, and a value for one of several brokers doesn't count.
+/// A view of the broker config layers, from which topics and groups inherit their defaults.
 ///
-/// A value that is refused now, and that an earlier version took, counts as it did then. One that never
-/// was legal is passed over.
+/// The order of precedence is: dynamic for this broker, dynamic for all brokers, the configuration
+/// file, the built-in default. For a cluster-wide setting, the value that the cluster has recorded
+/// replaces the file. A per-broker value is then ignored, unless the cluster has only ever had one
+/// node.
+///
+/// A value that an earlier version accepted still applies, even if it would be rejected now. A
+/// value that was never valid is skipped.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Layers<'a> {
-    pub(crate) broker: Option<&'a Configs>,
-    pub(crate) brokers: Option<&'a Configs>,
+pub(crate) struct Layers/*>ConfigLayers*/<'a> {
+    /// The dynamic configs of this broker.
+    pub(crate) broker/*>per_broker*/: Option<&'a Configs>,
+    /// The dynamic configs for all brokers.
+    pub(crate) brokers/*>broker_defaults*/: Option<&'a Configs>,
+    /// The node's static configuration.
     pub(crate) local: Option<&'a Local>,
-    /// None until the cluster has recorded its settings.
+    /// The recorded cluster-wide settings, or `None` until the cluster has recorded them.
     pub(crate) cluster: Option<&'a Configs>,
-    /// The most members that the cluster ever had: some defaults follow it.
-    pub(crate) members_most: u32,
+    /// The largest number of nodes that the cluster has ever had. Some defaults depend on it.
+    pub(crate) members_most/*>peak_node_count*/: u32,
 }
 
-/// How many replicas a topic has by default, in a cluster that ever had as many members.
-const REPLICATION: (u32, &str) = (3, "3");
+/// The number of nodes from which a cluster replicates its topics by default.
+const REPLICATED_CLUSTER_NODES_MIN: u32 = 3;
+/// The default replication factor once the cluster has had [`REPLICATED_CLUSTER_NODES_MIN`] nodes.
+const REPLICATED_CLUSTER_FACTOR: &str = "3";
 
 impl<'a> Layers<'a> {
-    /// Every layer that has a legal value, the one that counts first.
+    /// Returns the valid values of a broker config in all layers, the effective one first.
     pub(crate) fn broker_values(
         &self,
         definition: &'static Definition,
     ) -> impl Iterator<Item = (ConfigSource, String)> + use<'a> {
-        let of = |configs: Option<&'a Configs>| configs.and_then(|c| c.get(definition.name));
+        let value_in = |configs: Option<&'a Configs>| configs.and_then(|c| c.get(definition.name));
         let cluster = self.cluster.filter(|_| is_shared(definition.name));
         let broker = self
             .broker
             .filter(|_| cluster.is_none() || self.members_most <= 1);
         let file = match cluster {
-            Some(_) => of(cluster).map(String::as_str),
+            Some(_) => value_in(cluster).map(String::as_str),
             None => self.local.and_then(|local| local.get(definition.name)),
         };
         let layers = [
-            (ConfigSource::DynamicBroker, of(broker).map(String::as_str)),
+            (ConfigSource::DynamicBroker, value_in(broker).map(String::as_str)),
             (
                 ConfigSource::DynamicDefaultBroker,
-                of(self.brokers).map(String::as_str),
+                value_in(self.brokers).map(String::as_str),
             ),
             (ConfigSource::StaticBroker, file),
             (ConfigSource::Default, self.default(definition)),
@@ -75,42 +83,44 @@ impl<'a> Layers<'a> {
         })
     }
 
-    fn default(&self, definition: &'static Definition) -> Option<&'static str> {
-        let (members, replicas) = REPLICATION;
+    /// Returns the built-in default of a broker config. Replication factors depend on the size of
+    /// the cluster.
+    fn default/*>default_value*/(&self, definition: &'static Definition) -> Option<&'static str> {
         match definition.name {
             "default.replication.factor"
             | "offsets.topic.replication.factor"
             | "transaction.state.log.replication.factor"
-                if self.members_most >= members =>
+                if self.members_most >= REPLICATED_CLUSTER_NODES_MIN =>
             {
-                Some(replicas)
+                Some(REPLICATED_CLUSTER_FACTOR)
             }
             _ => definition.default,
         }
     }
 
-    /// None if no layer has one, not even the default.
+    /// Returns the effective value of a broker config, or `None` if it is unset and has no default.
     pub(crate) fn broker_value(&self, definition: &'static Definition) -> Option<String> {
         self.broker_values(definition)
             .map(|(_, value)| value)
             .next()
     }
 
-    /// What counts for a topic, or a group, that has these configurations.
-    pub(crate) fn topic_value(&self, configs: &Configs, definition: &'static Definition) -> String {
+    /// Returns the effective value of a config for a topic or a group on which `configs` are set.
+    pub(crate) fn topic_value/*>resource_value*/(&self, configs: &Configs, definition: &'static Definition) -> String {
         self.topic_values(configs, definition)
-            .map(|found| found.value)
+            .map(|effective| effective.value)
             .next()
             .expect("every configuration of topics and groups has a default")
     }
 
-    /// Every value that a topic's or a group's configuration has in some layer, the one that counts first.
-    pub(crate) fn topic_values(
+    /// Returns the values of a topic or group config in all layers, the effective one first.
+    /// `configs` are those set on the topic or group.
+    pub(crate) fn topic_values/*>resource_values*/(
         &self,
         configs: &Configs,
         definition: &'static Definition,
     ) -> impl Iterator<Item = Found> + use<'a> {
-        let own = configs
+        let explicit = configs
             .get(definition.name)
             .and_then(|value| definition.stored(value))
             .map(|value| Found {
@@ -123,15 +133,15 @@ impl<'a> Layers<'a> {
                 value,
             });
         let layers = *self;
-        let below = definition.synonyms.iter().flat_map(move |(name, factor)| {
-            let synonym = broker_definition(name).expect("a name of the table");
+        let inherited = definition.synonyms.iter().flat_map(move |(name, factor)| {
+            let synonym = broker_definition(name).expect("the config is in the table");
             layers
                 .broker_values(synonym)
-                .map(move |(source, written)| Found {
+                .map(move |(source, raw_value)| Found {
                     source,
                     name: synonym.name,
-                    value: scale(&written, *factor),
-                    written,
+                    value: scale(&raw_value, *factor),
+                    written: raw_value,
                 })
         });
         let default = definition.default.map(|value| Found {
@@ -140,25 +150,26 @@ impl<'a> Layers<'a> {
             value: value.to_string(),
             written: value.to_string(),
         });
-        // The synonyms' own default is the topic's, so it stands in for it.
+        // The synonyms have the same default, so it must not be listed twice.
         let default = default.filter(|_| definition.synonyms.is_empty());
-        own.into_iter().chain(below).chain(default)
+        explicit.into_iter().chain(inherited).chain(default)
     }
 }
 
-/// A value in one layer.
-pub(crate) struct Found {
+/// The value of a topic or group config in one layer.
+pub(crate) struct Found/*>LayerValue*/ {
     pub(crate) source: ConfigSource,
-    /// Of the configuration that has it: the topic's, or a broker's synonym.
+    /// The name under which the value is set: the config's own, or that of a broker synonym.
     pub(crate) name: &'static str,
-    /// In the topic's unit.
+    /// The value, converted to the unit of the topic or group config.
     pub(crate) value: String,
-    /// In the unit of `name`.
-    pub(crate) written: String,
+    /// The value in the unit of `name`.
+    pub(crate) written/*>raw_value*/: String,
 }
 
-/// Hours or minutes in milliseconds; -1 stays "no bound".
-pub(super) fn scale(value: &str, factor: i64) -> String {
+/// Multiplies a numeric value by `factor`, for example from hours to milliseconds. Other text and
+/// negative numbers stay unchanged, because -1 means no limit.
+pub(super) fn scale/*>scale_value*/(value: &str, factor: i64) -> String {
     match value.parse::<i64>() {
         Ok(number) if factor != 1 && number >= 0 => number.saturating_mul(factor).to_string(),
         _ => value.to_string(),

@@ -1,4 +1,4 @@
-//! What a node's own configuration file says about Kafka's configurations.
+//! The broker configs from the local node's configuration file.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use corelog_base::{CollectTree, NodeId};
 use super::{Access, CORDONED, Layers, broker_definition, broker_definitions, is_shared, nearest};
 use crate::{Error, Kind};
 
-/// The static layer: this node, and values by the names of Kafka's broker configurations. It is
-/// no part of the cluster's metadata, which records the values that belong to the cluster.
+/// The local node's id and its static broker configs, by their Kafka names. They are not part of
+/// the cluster metadata, which records only the values of cluster-wide settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Local {
+pub struct Local/*>StaticBrokerConfig*/ {
     node: NodeId,
     configs: BTreeMap<&'static str, String>,
 }
@@ -23,9 +23,9 @@ impl Local {
         }
     }
 
-    /// The same for another node.
+    /// Returns the same configs with a different node id.
     #[must_use]
-    pub fn of(self, node: NodeId) -> Self {
+    pub fn of/*>with_node*/(self, node: NodeId) -> Self {
         Self { node, ..self }
     }
 
@@ -37,25 +37,26 @@ impl Local {
         self.configs.get(name).map(String::as_str)
     }
 
-    /// Its values of the settings that belong to the cluster.
-    pub fn shared(&self) -> BTreeMap<String, String> {
+    /// Returns the values that this node's file gives to cluster-wide settings.
+    pub fn shared/*>cluster_wide_values*/(&self) -> BTreeMap<String, String> {
         let shared = self.configs.iter().filter(|(name, _)| is_shared(name));
         let owned = shared.map(|(name, value)| ((*name).to_owned(), value.clone()));
         owned.collect_tree()
     }
 
-    /// What a configuration file sets.
+    /// Validates and stores a config from the configuration file.
     ///
     /// # Errors
-    /// `InvalidConfig`: no such name (with a suggestion), not settable, or an illegal value.
+    /// `InvalidConfig` if the config is unknown or can't be set in a file, or the value is invalid.
+    /// For an unknown name, the message suggests a similar one.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        let refuse = |why: String| Err(Error::new(Kind::InvalidConfig, why));
+        let refuse = |message: String| Err(Error::new(Kind::InvalidConfig, message));
         let Some(definition) = broker_definition(name) else {
             let settable = broker_definitions()
                 .iter()
                 .filter(|d| d.access != Access::Told);
             let hint = match nearest(name, settable.map(|d| d.name)) {
-                Some(known) => format!(": did you mean {known}?"),
+                Some(similar) => format!(": did you mean {similar}?"),
                 None => String::new(),
             };
             return refuse(format!("there is no broker configuration {name}{hint}"));
@@ -68,32 +69,33 @@ impl Local {
         }
         match definition.parse(value) {
             Ok(value) => self.configs.insert(definition.name, value),
-            Err(why) => return refuse(why),
+            Err(message) => return refuse(message),
         };
         Ok(())
     }
 
-    /// Whether what was set goes together.
+    /// Checks that the configs are consistent with each other.
     ///
     /// # Errors
-    /// `InvalidConfig`, with the two that contradict each other.
+    /// `InvalidConfig`, naming two configs that contradict each other.
     pub fn check(&self) -> Result<(), Error> {
         let layers = Layers {
             local: Some(self),
             ..Layers::default()
         };
         match layers.broker_contradictions().pop() {
-            Some((_, why)) => Err(Error::new(Kind::InvalidConfig, why)),
+            Some((_, message)) => Err(Error::new(Kind::InvalidConfig, message)),
             None => Ok(()),
         }
     }
 
-    /// Tells a fact about this node under a name that nobody sets (addresses, folders, counts).
+    /// Stores a fact about this node, such as an address or a directory, under a config name that
+    /// users can't set.
     ///
     /// # Panics
-    /// If the table does not have the name, or the value is illegal.
-    pub fn tell(&mut self, name: &str, value: &str) {
-        let definition = broker_definition(name).expect("a name of the table");
+    /// If the name is unknown or the value is invalid.
+    pub fn tell/*>set_informational*/(&mut self, name: &str, value: &str) {
+        let definition = broker_definition(name).expect("the config is in the table");
         let value = definition.parse(value).expect("a legal value");
         self.configs.insert(definition.name, value);
     }

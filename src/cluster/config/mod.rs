@@ -1,13 +1,14 @@
-//! Configurations: the table, what values are legal, and through which layers one is found.
+//! Kafka's broker, topic and group configs: their definitions, their validation, and the layers
+//! through which their values are resolved.
 
 mod broker;
 mod connections;
 mod group;
 mod layers;
 mod local;
-mod pairs;
+mod pairs/*>constraints*/;
 mod share_start;
-mod shared;
+mod shared/*>cluster_wide*/;
 mod topic;
 mod types;
 

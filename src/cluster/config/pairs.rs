@@ -1,31 +1,32 @@
-//! Configurations that contradict each other.
+//! Constraints between two configs, such as a heartbeat interval and its session timeout.
 
 use super::{ConfigSource, Layers, broker_definition, find_group_definition, topic_definition};
 use super::{Configs, ConnectionLimits};
 
-/// Two configurations of one unit: the first must not be above the second.
+/// A rule that the value of the config `low` must not exceed that of the config `high`. Both have
+/// the same unit.
 #[derive(Debug)]
-pub(crate) struct Pair {
+pub(crate) struct Pair/*>OrderConstraint*/ {
     low: &'static str,
     high: &'static str,
-    /// Whether they may be equal.
-    equal: bool,
+    equal/*>allows_equal*/: bool,
 }
 
+/// Creates the constraint `low <= high`.
 const fn at_most(low: &'static str, high: &'static str) -> Pair {
-    let equal = true;
-    Pair { low, high, equal }
+    Pair { low, high, equal: true }
 }
 
+/// Creates the constraint `low < high`.
 const fn below(low: &'static str, high: &'static str) -> Pair {
-    let equal = false;
-    Pair { low, high, equal }
+    Pair { low, high, equal: false }
 }
 
-static OF_TOPICS: &[Pair] = &[at_most("min.compaction.lag.ms", "max.compaction.lag.ms")];
+/// The constraints among the configs of a topic.
+static OF_TOPICS/*>TOPIC_CONSTRAINTS*/: &[Pair] = &[at_most("min.compaction.lag.ms", "max.compaction.lag.ms")];
 
-/// Those that a group has, among each other and with what brokers permit.
-static OF_GROUPS: &[Pair] = &[
+/// The constraints among the configs of a group, and between them and the broker's limits.
+static OF_GROUPS/*>GROUP_CONSTRAINTS*/: &[Pair] = &[
     below(
         "consumer.heartbeat.interval.ms",
         "consumer.session.timeout.ms",
@@ -113,8 +114,9 @@ static OF_GROUPS: &[Pair] = &[
     ),
 ];
 
-static OF_BROKERS: &[Pair] = &[
-    // A member that is silent for longer than its session loses its partitions.
+/// The constraints among broker configs that always apply.
+static OF_BROKERS/*>BROKER_CONSTRAINTS*/: &[Pair] = &[
+    // A member without a heartbeat within its session timeout loses its partitions.
     below(
         "group.consumer.heartbeat.interval.ms",
         "group.consumer.session.timeout.ms",
@@ -137,8 +139,8 @@ static OF_BROKERS: &[Pair] = &[
     ),
 ];
 
-/// What groups get that say nothing, within what groups may say.
-static OF_LIMITS: &[Pair] = &[
+/// The constraints that keep the broker's defaults for groups within its limits for groups.
+static OF_LIMITS/*>GROUP_DEFAULT_CONSTRAINTS*/: &[Pair] = &[
     at_most(
         "group.consumer.min.heartbeat.interval.ms",
         "group.consumer.heartbeat.interval.ms",
@@ -217,36 +219,41 @@ static OF_LIMITS: &[Pair] = &[
     ),
 ];
 
-/// A pair that is at odds, and a sentence that says so.
+/// A violated constraint, with a message that describes the violation.
 pub(crate) type Contradiction = (&'static Pair, String);
 
 impl Pair {
-    pub(crate) fn has(&self, name: &str) -> bool {
+    /// Returns whether `name` is one of the two configs.
+    pub(crate) fn has/*>involves*/(&self, name: &str) -> bool {
         self.low == name || self.high == name
     }
 
-    fn judge(&'static self, value: impl Fn(&str) -> Option<String>) -> Option<Contradiction> {
-        let number = |name: &str| value(name)?.parse::<i64>().ok();
+    /// Returns the violation of this constraint, if any. `value_of` looks up a config. A missing or
+    /// non-numeric value violates nothing.
+    fn judge/*>violation*/(&'static self, value_of: impl Fn(&str) -> Option<String>) -> Option<Contradiction> {
+        let number = |name: &str| value_of(name)?.parse::<i64>().ok();
         let low = number(self.low)?;
         let high = number(self.high)?;
         if low < high || self.equal && low == high {
             return None;
         }
-        let must = if self.equal {
+        let requirement = if self.equal {
             "must not be above"
         } else {
             "must be below"
         };
-        let why = format!("{}={low} {must} {}={high}", self.low, self.high);
-        Some((self, why))
+        let message = format!("{}={low} {requirement} {}={high}", self.low, self.high);
+        Some((self, message))
     }
 }
 
-/// If no address may connect, nobody can take the setting back.
-fn lockout(value: impl Fn(&str) -> Option<String>) -> Option<Contradiction> {
+/// Returns a violation if the connection limits would let no address connect, so that nobody could
+/// undo them.
+fn lockout/*>connection_lockout*/(value_of: impl Fn(&str) -> Option<String>) -> Option<Contradiction> {
+    // This only names the two configs. Their values are not compared.
     static BOTH: Pair = below(ConnectionLimits::PER_ADDRESS, ConnectionLimits::OVERRIDES);
-    let overrides = ConnectionLimits::parse_overrides(&value(BOTH.high)?)?;
-    let is_closed = value(BOTH.low)? == "0" && overrides.values().all(|count| *count == 0);
+    let overrides = ConnectionLimits::parse_overrides(&value_of(BOTH.high)?)?;
+    let is_closed = value_of(BOTH.low)? == "0" && overrides.values().all(|count| *count == 0);
     is_closed.then(|| {
         (
             &BOTH,
@@ -256,40 +263,42 @@ fn lockout(value: impl Fn(&str) -> Option<String>) -> Option<Contradiction> {
 }
 
 impl Layers<'_> {
-    /// Of all that counts for a broker.
+    /// Returns the constraints that the effective broker configs violate.
     pub(crate) fn broker_contradictions(&self) -> Vec<Contradiction> {
         let value = |name: &str| self.broker_value(broker_definition(name)?);
-        // A limit that nobody has set gives way: earlier versions had none.
-        let is_set = |name: &str| {
+        // Enforce only limits that are set explicitly, because earlier versions had no limits.
+        let is_explicit_limit = |name: &str| {
             let is_limit = matches!(name.split('.').nth(2), Some("min" | "max"));
-            let found = broker_definition(name).and_then(|d| self.broker_values(d).next());
-            is_limit && found.is_some_and(|(source, _)| source != ConfigSource::Default)
+            let effective = broker_definition(name).and_then(|d| self.broker_values(d).next());
+            is_limit && effective.is_some_and(|(source, _)| source != ConfigSource::Default)
         };
         let limits = OF_LIMITS
             .iter()
-            .filter(|pair| is_set(pair.low) || is_set(pair.high));
-        let judged = OF_BROKERS.iter().chain(limits);
-        judged
-            .filter_map(|pair| pair.judge(value))
+            .filter(|constraint| is_explicit_limit(constraint.low) || is_explicit_limit(constraint.high));
+        let constraints = OF_BROKERS.iter().chain(limits);
+        constraints
+            .filter_map(|constraint| constraint.judge(value))
             .chain(lockout(value))
             .collect()
     }
 
-    /// Of all that counts for a group that has these configurations.
+    /// Returns the constraints that a group with these `configs` violates, including inherited
+    /// values.
     pub(crate) fn group_contradictions(&self, configs: &Configs) -> Vec<Contradiction> {
         let value = |name: &str| match find_group_definition(name) {
             Some(definition) => Some(self.topic_value(configs, definition)),
             None => self.broker_value(broker_definition(name)?),
         };
-        let judged = OF_GROUPS.iter().filter_map(|pair| pair.judge(value));
-        judged.collect()
+        let violations = OF_GROUPS.iter().filter_map(|constraint| constraint.judge(value));
+        violations.collect()
     }
 
-    /// Of all that counts for a topic that has these configurations.
+    /// Returns the constraints that a topic with these `configs` violates, including inherited
+    /// values.
     pub(crate) fn topic_contradictions(&self, configs: &Configs) -> Vec<Contradiction> {
         let value = |name: &str| Some(self.topic_value(configs, topic_definition(name)));
-        let judged = OF_TOPICS.iter().filter_map(|pair| pair.judge(value));
-        judged.collect()
+        let violations = OF_TOPICS.iter().filter_map(|constraint| constraint.judge(value));
+        violations.collect()
     }
 }
 
@@ -298,12 +307,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_has_set_goes_together() {
+    fn what_nobody_has_set_goes_together/*>the_defaults_are_consistent*/() {
         let layers = Layers::default();
         assert!(layers.broker_contradictions().is_empty());
         assert!(layers.topic_contradictions(&Configs::new()).is_empty());
         assert!(layers.group_contradictions(&Configs::new()).is_empty());
-        // The limits came later than these.
+        // These configs are older than their limits, so a default limit must not reject them.
         let set = |name: &str, value: &str| {
             let brokers = Configs::from([(name.to_owned(), value.to_owned())]);
             let layers = Layers {
@@ -315,14 +324,14 @@ mod tests {
         assert_eq!(set("group.consumer.session.timeout.ms", "30000"), 0);
         assert_eq!(set("group.consumer.min.session.timeout.ms", "100000"), 1);
         assert_eq!(set("max.connections.per.ip", "0"), 1);
-        for pair in OF_GROUPS {
+        for constraint in OF_GROUPS {
             let is_known =
                 |name| find_group_definition(name).is_some() || broker_definition(name).is_some();
-            assert!(is_known(pair.low) && is_known(pair.high));
+            assert!(is_known(constraint.low) && is_known(constraint.high));
         }
-        for pair in OF_BROKERS.iter().chain(OF_LIMITS) {
+        for constraint in OF_BROKERS.iter().chain(OF_LIMITS) {
             assert!(
-                broker_definition(pair.low).is_some() && broker_definition(pair.high).is_some()
+                broker_definition(constraint.low).is_some() && broker_definition(constraint.high).is_some()
             );
         }
     }

@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
-/// Where a share group begins in a partition that it has not read.
+/// The position at which a share group starts in a partition that it has not read before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ShareStart {
-    /// At the end.
+pub enum ShareStart/*>ShareOffsetReset*/ {
     #[default]
     Latest,
     Earliest,
-    /// At the first record of the last so much time.
-    Back(Duration),
+    /// The group starts at the first record that is no older than this.
+    Back/*>ByDuration*/(Duration),
 }
 
 impl ShareStart {
-    /// `latest`, `earliest`, or `by_duration:` and a time as in ISO 8601.
+    /// Parses `latest`, `earliest`, or `by_duration:` followed by an ISO 8601 duration.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         match text {
             "latest" => Some(Self::Latest),
@@ -24,16 +23,17 @@ impl ShareStart {
     }
 }
 
-/// `PnDTnHnMn.nS`; each part may be missing, but not all of them.
-fn duration(text: &str) -> Option<Duration> {
+/// Parses a duration of the form `PnDTnHnMn.nS`. Each part is optional, but at least one is
+/// required.
+fn duration/*>parse_iso_duration*/(text: &str) -> Option<Duration> {
     let text = text.strip_prefix('P')?;
     let (days, time) = match text.split_once('T') {
         Some((days, time)) if !time.is_empty() => (days, time),
         Some(_) => return None,
         None => (text, ""),
     };
-    let mut all = Duration::ZERO;
-    let mut any = false;
+    let mut total = Duration::ZERO;
+    let mut has_part = false;
     let parts = [
         (days, &[('D', 86_400.0)][..]),
         (time, &[('H', 3600.0), ('M', 60.0), ('S', 1.0)]),
@@ -44,12 +44,13 @@ fn duration(text: &str) -> Option<Duration> {
                 continue;
             };
             let number = number.parse::<f64>().ok().filter(|n| *n >= 0.0)?;
-            all = all.checked_add(Duration::try_from_secs_f64(number * seconds).ok()?)?;
-            (rest, any) = (after, true);
+            total = total.checked_add(Duration::try_from_secs_f64(number * seconds).ok()?)?;
+            rest = after;
+            has_part = true;
         }
         if !rest.is_empty() {
             return None;
         }
     }
-    any.then_some(all)
+    has_part.then_some(total)
 }

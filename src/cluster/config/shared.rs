@@ -1,4 +1,5 @@
-//! The broker configurations that belong to the cluster, because they decide what is kept or acknowledged.
+//! The cluster-wide broker configs. All nodes must use the same values, because they determine
+//! which data is retained or acknowledged.
 
 use corelog_base::CollectTree;
 
@@ -6,35 +7,36 @@ use super::Configs;
 use super::layers::scale;
 use super::{Layers, broker_definition};
 
-/// One thing that the cluster decides. It may have several names.
-pub(crate) struct Shared {
-    /// The name that counts first, whose unit values have here.
+/// A broker setting that has one value for the whole cluster. It may have several config names.
+pub(crate) struct Shared/*>ClusterWideSetting*/ {
+    /// The config name with the highest precedence. Values are converted to its unit.
     pub(crate) name: &'static str,
-    /// Other names, and what their values are multiplied with.
+    /// The other config names, each with the factor that converts its value.
     synonyms: &'static [(&'static str, i64)],
-    keeps: Keeps,
+    keeps/*>safer*/: Keeps,
 }
 
-/// Which of two values keeps more.
+/// The rule that decides which of two values retains more data.
 #[derive(Clone, Copy)]
-enum Keeps {
-    /// The larger number. A negative one is no bound.
+enum Keeps/*>SaferValue*/ {
+    /// The larger number is safer. A negative number means no limit.
     Larger,
-    /// The later one in this list.
-    Later(&'static [&'static str]),
-    /// Of two lists, what is in both.
-    Common,
+    /// The value that comes later in this list is safer.
+    Later/*>LaterInList*/(&'static [&'static str]),
+    /// The values are lists, and their intersection is safest.
+    Common/*>Intersection*/,
 }
 
-const fn one(name: &'static str, keeps: Keeps) -> Shared {
+/// Defines a cluster-wide setting without synonyms.
+const fn one/*>setting*/(name: &'static str, safer: Keeps) -> Shared {
     Shared {
         name,
         synonyms: &[],
-        keeps,
+        keeps: safer,
     }
 }
 
-pub(crate) static SHARED: &[Shared] = &[
+pub(crate) static SHARED/*>CLUSTER_WIDE_SETTINGS*/: &[Shared] = &[
     one(
         "corelog.durability",
         Keeps::Later(&["memory", "written", "disk"]),
@@ -44,7 +46,7 @@ pub(crate) static SHARED: &[Shared] = &[
     one("log.cleaner.max.compaction.lag.ms", Keeps::Larger),
     one("log.cleaner.min.compaction.lag.ms", Keeps::Larger),
     one("log.cleanup.policy", Keeps::Common),
-    // A producer's own time may be long ago.
+    // A producer's timestamp may be far in the past, so retention may delete the record earlier.
     one(
         "log.message.timestamp.type",
         Keeps::Later(&["CreateTime", "LogAppendTime"]),
@@ -67,35 +69,39 @@ pub(crate) static SHARED: &[Shared] = &[
     one("transactional.id.expiration.ms", Keeps::Larger),
 ];
 
-/// Whether a broker configuration belongs to the cluster.
-pub(crate) fn is_shared(name: &str) -> bool {
-    SHARED.iter().any(|shared| shared.has(name))
+/// Returns whether a broker config has one value for the whole cluster.
+pub(crate) fn is_shared/*>is_cluster_wide*/(name: &str) -> bool {
+    SHARED.iter().any(|setting| setting.has(name))
 }
 
 impl Shared {
+    /// Returns all config names of this setting in order of precedence, each with its conversion
+    /// factor.
     fn names(&self) -> impl Iterator<Item = (&'static str, i64)> {
         std::iter::once((self.name, 1)).chain(self.synonyms.iter().copied())
     }
 
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.names().any(|(own, _)| own == name)
+    /// Returns whether `name` is this setting's name or one of its synonyms.
+    pub(crate) fn has/*>has_name*/(&self, name: &str) -> bool {
+        self.names().any(|(candidate, _)| candidate == name)
     }
 
-    /// The entries that are about this.
-    pub(crate) fn part(&self, configs: &Configs) -> Configs {
-        let own = configs.iter().filter(|(name, _)| self.has(name));
-        own.map(|(name, value)| (name.clone(), value.clone()))
+    /// Returns the entries of `configs` that set this setting, under any of its names.
+    pub(crate) fn part/*>entries_in*/(&self, configs: &Configs) -> Configs {
+        let entries = configs.iter().filter(|(name, _)| self.has(name));
+        entries.map(|(name, value)| (name.clone(), value.clone()))
             .collect_tree()
     }
 
-    /// None if these configurations don't name it.
-    pub(crate) fn named(&self, configs: &Configs) -> Option<String> {
+    /// Returns the normalized value that `configs` give this setting, or `None` if they don't set
+    /// it.
+    pub(crate) fn named/*>value_in*/(&self, configs: &Configs) -> Option<String> {
         let mut names = self.names();
         names.find_map(|(name, factor)| Some(in_unit(configs.get(name)?, factor)))
     }
 
-    /// What counts through these layers.
-    pub(crate) fn value(&self, layers: &Layers<'_>) -> String {
+    /// Returns the normalized value that results from `layers`, including the default.
+    pub(crate) fn value/*>effective_value*/(&self, layers: &Layers<'_>) -> String {
         let value = self.names().find_map(|(name, factor)| {
             let value = layers.broker_value(broker_definition(name)?)?;
             Some(in_unit(&value, factor))
@@ -103,25 +109,26 @@ impl Shared {
         value.expect("one of its names has a default")
     }
 
-    /// The value that keeps whatever one of these keeps. None if there is none.
-    pub(crate) fn keeping_most(&self, values: impl Iterator<Item = String>) -> Option<String> {
+    /// Returns a value that retains all data that any of `values` retains, or `None` if `values` is
+    /// empty.
+    pub(crate) fn keeping_most/*>safest_value*/(&self, values: impl Iterator<Item = String>) -> Option<String> {
         match self.keeps {
             Keeps::Larger => values.max_by_key(|value| value.parse::<u64>().unwrap_or(u64::MAX)),
             Keeps::Later(order) => {
-                values.max_by_key(|value| order.iter().position(|one| one == value))
+                values.max_by_key(|value| order.iter().position(|candidate| candidate == value))
             }
-            Keeps::Common => values.reduce(|one, other| {
-                let common = one
+            Keeps::Common => values.reduce(|left, right| {
+                let common = left
                     .split(',')
-                    .filter(|part| other.split(',').any(|it| it == *part));
+                    .filter(|part| right.split(',').any(|element| element == *part));
                 common.collect::<Vec<_>>().join(",")
             }),
         }
     }
 }
 
-/// Equal lists are equal texts, too.
-fn in_unit(value: &str, factor: i64) -> String {
+/// Converts a number by `factor`, or sorts a list, so that equal values have the same text.
+fn in_unit/*>normalize*/(value: &str, factor: i64) -> String {
     let mut parts: Vec<&str> = value.split(',').collect();
     parts.sort_unstable();
     scale(&parts.join(","), factor)

@@ -1,14 +1,15 @@
-//! The table of topic configurations: all of Kafka 4's, and ours.
+//! The table of topic configs: all those of Kafka 4, and corelog's additions.
 
 use super::types::find;
 use super::{Access, Check, ConfigType, Definition};
 use ConfigType::{Boolean, Double, Int, List, Long, String};
 
-const MAX: i64 = i64::MAX;
+const MAX/*>LONG_MAX*/: i64 = i64::MAX;
 const INT_MAX: i64 = i32::MAX as i64;
-const MINUTE: i64 = 60_000;
-const HOUR: i64 = 3_600_000;
+const MINUTE/*>MINUTE_MS*/: i64 = 60_000;
+const HOUR/*>HOUR_MS*/: i64 = 3_600_000;
 
+/// Defines a topic config.
 const fn row(
     name: &'static str,
     kind: ConfigType,
@@ -28,16 +29,20 @@ const fn row(
     }
 }
 
-pub(super) const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
-pub(super) const POLICIES: &[&str] = &["delete", "compact"];
-pub(super) const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
+pub(super) const CODECS/*>COMPRESSION_TYPES*/: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
+pub(super) const POLICIES/*>CLEANUP_POLICIES*/: &[&str] = &["delete", "compact"];
+pub(super) const TIMESTAMPS/*>TIMESTAMP_TYPES*/: &[&str] = &["CreateTime", "LogAppendTime"];
+/// The accepted values of `durability`.
 pub(super) const DURABILITIES: &[&str] = &["disk", "written", "memory"];
-/// Below level 5 the cluster sets it to pin a topic.
-pub(crate) const BALANCE: &str = "corelog.balance.enable";
-pub(crate) const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
+/// The topic config that lets the planner move replicas automatically. Below feature level 5, the
+/// cluster sets it to pin a topic.
+pub(crate) const BALANCE/*>BALANCE_ENABLE*/: &str = "corelog.balance.enable";
+/// The topic config that allows share groups to use the topic for dead letters.
+pub(crate) const TAKES_DEAD_LETTERS/*>DEAD_LETTER_ENABLE*/: &str = "errors.deadletterqueue.group.enable";
+/// The validator that refuses to enable tiered storage.
 const NOT_TIERED: Check = Check::Only("false", "this broker has no tiered storage");
 
-/// Sorted by name.
+/// All topic configs, sorted by name.
 static DEFINITIONS: &[Definition] = &[
     row(
         "cleanup.policy",
@@ -45,7 +50,7 @@ static DEFINITIONS: &[Definition] = &[
         "delete",
         Check::Each(POLICIES),
         &[("log.cleanup.policy", 1)],
-        "How old records go: delete whole segments by time and size, or compact, which keeps the last value of each key; or both. Empty: records stay for ever.",
+        "How old records are removed: delete whole segments by time and size, or compact, which keeps the last value of each key; or both. Empty: records stay for ever.",
     ),
     row(
         "compression.gzip.level",
@@ -93,7 +98,7 @@ static DEFINITIONS: &[Definition] = &[
         "86400000",
         Check::Range(0, MAX),
         &[("log.cleaner.delete.retention.ms", 1)],
-        "How long a compacted topic keeps the markers of deleted keys, and of transactions of which nothing is left, once it was compacted.",
+        "How long a compacted topic keeps tombstones, and the markers of transactions without remaining records, after compaction.",
     ),
     row(
         "durability",
@@ -141,7 +146,7 @@ static DEFINITIONS: &[Definition] = &[
         "",
         Check::Throttled,
         &[],
-        "The replicas for which follower.replication.throttled.rate holds, as partition:broker. If none is named, it holds for all.",
+        "The replicas to which follower.replication.throttled.rate applies, as partition:broker. If none is listed, it applies to all.",
     ),
     row(
         "index.interval.bytes",
@@ -157,7 +162,7 @@ static DEFINITIONS: &[Definition] = &[
         "",
         Check::Throttled,
         &[],
-        "The leaders for which leader.replication.throttled.rate holds, as partition:broker. If none is named, it holds for all.",
+        "The leaders to which leader.replication.throttled.rate applies, as partition:broker. If none is listed, it applies to all.",
     ),
     row(
         "local.retention.bytes",
@@ -181,7 +186,7 @@ static DEFINITIONS: &[Definition] = &[
         "9223372036854775807",
         Check::Range(1, MAX),
         &[("log.cleaner.max.compaction.lag.ms", 1)],
-        "How old a record of a compacted topic gets before its segment is closed and compacted, whatever the share of others.",
+        "How old a record of a compacted topic gets before its segment is closed and compacted, regardless of min.cleanable.dirty.ratio.",
     ),
     row(
         "max.decompressed.message.bytes",
@@ -189,7 +194,7 @@ static DEFINITIONS: &[Definition] = &[
         "2147483639",
         Check::Range(1, INT_MAX),
         &[("max.decompressed.message.bytes", 1)],
-        "The largest that a compressed batch may become when the broker reads it, in bytes; socket.request.max.bytes at most.",
+        "The maximum size of a batch after the broker has decompressed it, in bytes; socket.request.max.bytes at most.",
     ),
     row(
         "max.message.bytes",
@@ -197,7 +202,7 @@ static DEFINITIONS: &[Definition] = &[
         "1048588",
         Check::Range(0, INT_MAX),
         &[("message.max.bytes", 1)],
-        "The largest record batch that is taken, in bytes.",
+        "The largest record batch that is accepted, in bytes.",
     ),
     row(
         "message.timestamp.after.max.ms",
@@ -205,7 +210,7 @@ static DEFINITIONS: &[Definition] = &[
         "3600000",
         Check::Range(0, MAX),
         &[("log.message.timestamp.after.max.ms", 1)],
-        "How far a record's time may lie ahead of the broker's clock.",
+        "How far a record's timestamp may be ahead of the broker's clock.",
     ),
     row(
         "message.timestamp.before.max.ms",
@@ -213,7 +218,7 @@ static DEFINITIONS: &[Definition] = &[
         "9223372036854775807",
         Check::Range(0, MAX),
         &[("log.message.timestamp.before.max.ms", 1)],
-        "How far a record's time may lie behind the broker's clock.",
+        "How far a record's timestamp may be behind the broker's clock.",
     ),
     row(
         "message.timestamp.type",
@@ -221,7 +226,7 @@ static DEFINITIONS: &[Definition] = &[
         "CreateTime",
         Check::OneOf(TIMESTAMPS),
         &[("log.message.timestamp.type", 1)],
-        "Whether a record keeps the producer's time or gets that of the append.",
+        "Whether a record keeps the producer's timestamp or gets the time of the append.",
     ),
     row(
         "min.cleanable.dirty.ratio",
@@ -237,7 +242,7 @@ static DEFINITIONS: &[Definition] = &[
         "0",
         Check::Range(0, MAX),
         &[("log.cleaner.min.compaction.lag.ms", 1)],
-        "The shortest that a record of a compacted topic stays uncompacted.",
+        "The minimum time that a record of a compacted topic stays uncompacted.",
     ),
     row(
         "min.insync.replicas",
@@ -301,7 +306,7 @@ static DEFINITIONS: &[Definition] = &[
         "-1",
         Check::Range(-1, MAX),
         &[("log.retention.bytes", 1)],
-        "How much a partition keeps, in bytes, before its oldest segments go; -1 is no bound.",
+        "How much a partition keeps, in bytes, before its oldest segments are deleted; -1 is no limit.",
     ),
     row(
         "retention.ms",
@@ -313,7 +318,7 @@ static DEFINITIONS: &[Definition] = &[
             ("log.retention.minutes", MINUTE),
             ("log.retention.hours", HOUR),
         ],
-        "How long a partition keeps records before their segment goes; -1 is for ever.",
+        "How long a partition keeps records before their segment is deleted; -1 is for ever.",
     ),
     row(
         "segment.bytes",
@@ -321,7 +326,7 @@ static DEFINITIONS: &[Definition] = &[
         "1073741824",
         Check::Range(1 << 20, INT_MAX),
         &[("log.segment.bytes", 1)],
-        "The size of a segment, in bytes. Retention takes whole segments.",
+        "The size of a segment, in bytes. Retention deletes whole segments.",
     ),
     row(
         "segment.index.bytes",
@@ -329,7 +334,7 @@ static DEFINITIONS: &[Definition] = &[
         "10485760",
         Check::Range(4, INT_MAX),
         &[("log.index.size.max.bytes", 1)],
-        "Accepted without effect: indexes grow as they must.",
+        "Accepted without effect: indexes grow as needed.",
     ),
     row(
         "segment.jitter.ms",
@@ -345,7 +350,7 @@ static DEFINITIONS: &[Definition] = &[
         "604800000",
         Check::Range(1, MAX),
         &[("log.roll.ms", 1), ("log.roll.hours", HOUR)],
-        "The age at which a segment is rolled even if it is not full, so that retention can take it.",
+        "The age at which a segment is rolled even if it is not full, so that retention can delete it.",
     ),
     row(
         "unclean.leader.election.enable",
@@ -360,7 +365,7 @@ static DEFINITIONS: &[Definition] = &[
     ),
 ];
 
-/// Every configuration that a topic has, sorted by name.
+/// Returns the definitions of all topic configs, sorted by name.
 pub fn topic_definitions() -> &'static [Definition] {
     DEFINITIONS
 }
@@ -369,10 +374,12 @@ pub(crate) fn find_topic_definition(name: &str) -> Option<&'static Definition> {
     find(DEFINITIONS, name)
 }
 
+/// Returns the definition of a topic config that is known to exist.
+///
 /// # Panics
-/// If the table does not have the name.
+/// If the table doesn't have the name.
 pub(crate) fn topic_definition(name: &str) -> &'static Definition {
-    find_topic_definition(name).expect("a name of the table")
+    find_topic_definition(name).expect("the config is in the table")
 }
 
 #[cfg(test)]
@@ -382,7 +389,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn sorted_sound_and_with_the_default_of_their_synonyms() {
+    fn sorted_sound_and_with_the_default_of_their_synonyms/*>sorted_valid_and_with_the_default_of_their_synonyms*/() {
         assert!(DEFINITIONS.is_sorted_by(|a, b| a.name < b.name));
         for definition in DEFINITIONS {
             let default = definition.default.expect("a default");
@@ -396,7 +403,7 @@ mod tests {
             assert_eq!(resolved, default, "{}", definition.name);
             for (name, factor) in definition.synonyms {
                 let synonym = broker_definition(name).expect("a broker's configuration");
-                // Kafka takes 0 for a topic and refuses it for all of them.
+                // Kafka accepts a retention of 0 for a topic, but not as the broker's default.
                 if *factor == 1 && *name != "log.retention.ms" {
                     assert_eq!(synonym.check, definition.check, "{}", definition.name);
                 }

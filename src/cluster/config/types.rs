@@ -1,11 +1,11 @@
-//! The shape of a configuration's definition, and the check of a value.
+//! The definition of a config, and the validation of its values.
 
 use corelog_base::Unit;
 pub use corelog_base::nearest;
 
 use crate::ShareStart;
 
-/// How a value is written. The names are Kafka's.
+/// The data type of a config value. The names are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigType {
     Boolean,
@@ -14,78 +14,79 @@ pub enum ConfigType {
     Short,
     Long,
     Double,
-    /// Separated by commas.
+    /// A comma-separated list.
     List,
     Password,
 }
 
-/// Which values are legal, beyond the type.
+/// A restriction on the values of a config, in addition to its type.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Check {
+pub enum Check/*>ConfigValidator*/ {
     Any,
-    /// Inclusive.
+    /// An integer between these bounds, inclusive.
     Range(i64, i64),
-    /// A bound, from 1 to this; -1 is none.
-    Bound(i64),
+    /// An integer from 1 to this maximum, or -1 for no limit.
+    Bound/*>Limit*/(i64),
     /// A fraction from 0 to 1.
     Fraction,
     OneOf(&'static [&'static str]),
-    /// Every element is one of these.
-    Each(&'static [&'static str]),
-    /// `*`, or elements `partition:broker`.
-    Throttled,
-    /// Elements `address:count`.
+    /// A list whose elements are all among these.
+    Each/*>ListOf*/(&'static [&'static str]),
+    /// `*`, or a list of `partition:broker`.
+    Throttled/*>ThrottledReplicas*/,
+    /// A list of `address:count`.
     AddressCounts,
-    /// Where a share group begins: see [`ShareStart`](crate::ShareStart).
-    Start,
-    /// Only this value: the broker cannot do otherwise. The text says why.
+    /// A value of `share.auto.offset.reset`: see [`ShareStart`](crate::ShareStart).
+    Start/*>ShareOffsetReset*/,
+    /// The single value that the broker supports, and the reason for that restriction.
     Only(&'static str, &'static str),
 }
 
-/// Who may set a configuration, and when it takes effect.
+/// Where and when a config can be set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access {
-    /// Nobody: it tells what the broker does.
-    Told,
-    /// The node's configuration file, at start.
-    File,
-    /// The configuration file, and while running for one broker or for all of them.
+pub enum Access/*>ConfigAccess*/ {
+    /// A broker config that can't be set, and only reports the broker's behaviour.
+    Told/*>Informational*/,
+    /// A broker config that is read from the configuration file at startup.
+    File/*>Static*/,
+    /// A broker config that can be set in the file, and at runtime for one broker or for all.
     Dynamic,
-    /// A topic's creator, and while running.
+    /// A topic config, which can be set at creation or later.
     Topic,
-    /// While running, for one group.
+    /// A group config, which can be set at runtime.
     Group,
 }
 
-/// One row of the table.
+/// The definition of a broker, topic or group config.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Definition {
+pub struct Definition/*>ConfigDefinition*/ {
     pub name: &'static str,
     pub kind: ConfigType,
-    /// None: not set, and other configurations decide.
+    /// The default value. If `None`, the config is unset by default, and other configs decide.
     pub default: Option<&'static str>,
-    pub check: Check,
+    pub check/*>validator*/: Check,
     pub access: Access,
-    /// Of a topic's configuration: the brokers' configurations that count where the topic has
-    /// none, most important first, and what their value is multiplied with.
+    /// The broker configs from which a topic or a group inherits this config, in order of
+    /// precedence. Each has the factor that converts its value.
     pub synonyms: &'static [(&'static str, i64)],
     pub documentation: &'static str,
 }
 
-/// Looks a name up in a table that is sorted by names.
-pub(crate) fn find(table: &'static [Definition], name: &str) -> Option<&'static Definition> {
-    let place = table.binary_search_by(|d| d.name.cmp(name)).ok()?;
-    table.get(place)
+/// Looks up a config in a table that is sorted by name.
+pub(crate) fn find/*>find_definition*/(table: &'static [Definition], name: &str) -> Option<&'static Definition> {
+    let index = table.binary_search_by(|d| d.name.cmp(name)).ok()?;
+    table.get(index)
 }
 
 impl Definition {
-    /// The value in its normal form: trimmed, booleans in lower case, lists without blanks.
+    /// Validates a value and returns its normal form: trimmed, booleans in lower case, and lists
+    /// without spaces.
     ///
     /// # Errors
-    /// What is wrong with the value, as a sentence.
+    /// A message for the user, if the value is invalid.
     pub fn parse(&self, value: &str) -> Result<String, String> {
         let text = value.trim();
-        let normal = match self.kind {
+        let normalized = match self.kind {
             ConfigType::Boolean => {
                 let lower = text.to_ascii_lowercase();
                 if lower != "true" && lower != "false" {
@@ -105,27 +106,30 @@ impl Definition {
             ConfigType::List => elements(text).collect::<Vec<_>>().join(","),
             ConfigType::String | ConfigType::Password => text.to_string(),
         };
-        self.check(&normal)
-            .map_err(|why| self.refuse(value, &why))?;
-        Ok(normal)
+        self.check(&normalized)
+            .map_err(|reason| self.refuse(value, &reason))?;
+        Ok(normalized)
     }
 
-    /// The value of a layer that was written before: it counts as it did when it was taken, though
-    /// `parse` may refuse it now. None if it never was legal.
-    pub(crate) fn stored(&self, value: &str) -> Option<String> {
+    /// Parses a value that is already stored. It accepts what earlier versions accepted, even if
+    /// [`Self::parse`] rejects that now. Returns `None` if the value was never valid.
+    pub(crate) fn stored/*>parse_stored*/(&self, value: &str) -> Option<String> {
         let check = match self.check {
+            // Earlier versions also accepted 0.
             Check::Bound(max) => Check::Range(-1, max),
             check => check,
         };
         Definition { check, ..*self }.parse(value).ok()
     }
 
-    fn integer(&self, value: &str, min: i64, max: i64) -> Result<String, String> {
+    /// Parses an integer from `min` to `max`, and returns it as decimal text. A time or a size may
+    /// have a unit, such as `7d`.
+    fn integer/*>parse_integer*/(&self, value: &str, min: i64, max: i64) -> Result<String, String> {
         let unit = Unit::of_setting(self.name);
         let number: Option<i64> = value.trim().parse().ok();
         let number = number.or_else(|| unit?.convert(value)).ok_or_else(|| {
-            let or = unit.map_or(String::new(), |unit| format!(", or {}", unit.example()));
-            self.refuse(value, &format!("a whole number is expected{or}"))
+            let unit_hint = unit.map_or(String::new(), |unit| format!(", or {}", unit.example()));
+            self.refuse(value, &format!("a whole number is expected{unit_hint}"))
         })?;
         if number < min || number > max {
             return Err(self.refuse(value, &format!("it must be from {min} to {max}")));
@@ -133,11 +137,12 @@ impl Definition {
         Ok(number.to_string())
     }
 
-    fn refuse(&self, value: &str, why: &str) -> String {
-        format!("invalid value {value:?} for {}: {why}", self.name)
+    fn refuse/*>invalid_value_message*/(&self, value: &str, reason: &str) -> String {
+        format!("invalid value {value:?} for {}: {reason}", self.name)
     }
 
-    fn check(&self, value: &str) -> Result<(), String> {
+    /// Applies the config's validator to a normalized value. The error states what is expected.
+    fn check/*>validate*/(&self, value: &str) -> Result<(), String> {
         let one_of = |names: &[&str]| format!("it must be one of {}", names.join(", "));
         match self.check {
             Check::Any => Ok(()),
@@ -165,11 +170,11 @@ impl Definition {
                 Err(format!("each part of the list: {}", one_of(names)))
             }
             Check::Throttled => {
-                let pair = |element: &str| {
+                let is_replica = |element: &str| {
                     let parts = element.split_once(':');
-                    parts.is_some_and(|(p, b)| p.parse::<u32>().is_ok() && b.parse::<u32>().is_ok())
+                    parts.is_some_and(|(partition, broker)| partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok())
                 };
-                if value.is_empty() || value == "*" || elements(value).all(pair) {
+                if value.is_empty() || value == "*" || elements(value).all(is_replica) {
                     return Ok(());
                 }
                 Err("'*', or a list of partition:broker, is expected".into())
@@ -185,13 +190,13 @@ impl Definition {
                 ),
             },
             Check::Only(only, _) if value == only => Ok(()),
-            Check::Only(only, why) => Err(format!("only {only:?} is possible: {why}")),
+            Check::Only(only, reason) => Err(format!("only {only:?} is possible: {reason}")),
         }
     }
 }
 
-/// The parts of a list, without blanks and empty ones.
-pub(crate) fn elements(list: &str) -> impl Iterator<Item = &str> {
+/// Splits a comma-separated list into its trimmed, non-empty elements.
+pub(crate) fn elements/*>list_elements*/(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(str::trim)
         .filter(|part| !part.is_empty())

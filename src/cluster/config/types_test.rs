@@ -18,8 +18,8 @@ fn check(kind: ConfigType, rule: Check, cases: &[(&str, Option<&str>)]) {
     for (value, expected) in cases {
         let parsed = definition.parse(value);
         assert_eq!(parsed.as_deref().ok(), *expected, "{kind:?} {value:?}");
-        if let Err(why) = parsed {
-            assert!(why.contains("some.name"), "{why}");
+        if let Err(message) = parsed {
+            assert!(message.contains("some.name"), "{message}");
         }
     }
 }
@@ -92,12 +92,12 @@ fn numbers_fit_their_type() {
 
 #[test]
 fn times_and_sizes_may_have_a_unit() {
-    let of = |name| Definition {
+    let named = |name| Definition {
         name,
         ..definition(ConfigType::Long, Check::Range(0, i64::MAX))
     };
     let check = |name, value: &str, expected: Option<&str>| {
-        let parsed = of(name).parse(value);
+        let parsed = named(name).parse(value);
         assert_eq!(parsed.as_deref().ok(), expected, "{name} {value}");
     };
     check("retention.ms", "7d", Some("604800000"));
@@ -108,7 +108,7 @@ fn times_and_sizes_may_have_a_unit() {
 }
 
 #[test]
-fn ranges_say_their_bounds() {
+fn ranges_say_their_bounds/*>a_range_error_states_the_bounds*/() {
     let bounded = definition(ConfigType::Int, Check::Range(1, 9));
     for (value, good) in [("1", true), ("9", true), ("0", false), ("10", false)] {
         assert_eq!(bounded.parse(value).is_ok(), good, "{value}");

@@ -2,11 +2,12 @@
 
 use corelog_base::{GroupId, PartitionIndex, TopicId};
 
-/// What a record changed, for whoever keeps groups, logs and connections.
+/// A summary of what a record has changed, for the code that manages Raft groups, logs and
+/// connections.
 #[must_use]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
-    /// A snapshot: look at everything again.
+pub enum Change/*>MetadataChange*/ {
+    /// A snapshot has replaced the image, so anything may have changed.
     Everything,
     TopicCreated {
         topic: TopicId,
@@ -14,22 +15,22 @@ pub enum Change {
     PartitionsAdded {
         topic: TopicId,
     },
-    /// A partition's members shall be others, or are.
+    /// A partition's move has started, has got a new target, or has completed.
     PartitionMoved {
         topic: TopicId,
         partition: PartitionIndex,
     },
-    /// The groups that went with it.
     TopicDeleted {
         topic: TopicId,
+        /// The deleted partitions with their Raft groups.
         groups: Vec<(PartitionIndex, GroupId)>,
     },
-    /// Its configurations, or the target of its role.
+    /// A topic's configs, its mirror role or its source's settings have changed.
     TopicConfigured {
         topic: TopicId,
     },
-    /// Configurations of brokers: every topic's settings may be others now.
+    /// Broker configs have changed, which may affect the settings of every topic.
     BrokersConfigured,
-    /// Nothing that a group depends on.
+    /// The record has changed nothing that a partition depends on.
     Nothing,
 }

@@ -1,4 +1,4 @@
-//! Configurations change, and the settings that follow from them.
+//! Applies config changes to the image, and recomputes the effective settings.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use crate::record::{ConfigScope, ConfigsChanged};
 use crate::{BrokerSettings, Durability, TopicSettings, throttle};
 
 impl Image {
-    /// What a node may be sent per second for replicas that catch up there, in bytes: its
-    /// `follower.replication.throttled.rate`. None if that has no limit.
-    pub fn follower_rate(&self, node: NodeId) -> Option<u64> {
+    /// Returns a node's `follower.replication.throttled.rate`: the bytes per second that it may
+    /// receive for replicas that are catching up. `None` means no limit.
+    pub fn follower_rate/*>follower_throttle_rate*/(&self, node: NodeId) -> Option<u64> {
         let name = "follower.replication.throttled.rate";
         let layers = Layers {
             broker: self.broker_configs(node),
@@ -23,8 +23,9 @@ impl Image {
         throttle::bytes(value.parse().ok()?)
     }
 
-    pub(super) fn configure(&mut self, changed: &ConfigsChanged) -> Change {
-        let change = |configs: &mut Configs| {
+    /// Sets or removes configs in one scope, and recomputes the settings that depend on them.
+    pub(super) fn configure/*>apply_config_changes*/(&mut self, changed: &ConfigsChanged) -> Change {
+        let apply_to = |configs: &mut Configs| {
             for (name, value) in &changed.changes {
                 match value {
                     Some(value) => configs.insert(name.clone(), value.clone()),
@@ -34,9 +35,9 @@ impl Image {
         };
         match &changed.scope {
             ConfigScope::Topic(id) => {
-                let topic = self.topics.get_mut(id).expect("the topic is there");
+                let topic = self.topics.get_mut(id).expect("the topic exists");
                 let mut topic = Topic::clone(topic);
-                change(&mut topic.configs);
+                apply_to(&mut topic.configs);
                 keep_durable(&topic.name, &mut topic.configs);
                 topic.settings = TopicSettings::resolve(&topic.configs, &self.layers());
                 self.topics.insert(*id, Arc::new(topic));
@@ -44,16 +45,16 @@ impl Image {
             }
             ConfigScope::Group(group) => {
                 let configs = self.groups.entry(group.clone()).or_default();
-                change(configs);
+                apply_to(configs);
                 if configs.is_empty() {
                     self.groups.remove(group);
                 }
                 return Change::Nothing;
             }
-            ConfigScope::Brokers => change(&mut self.brokers),
+            ConfigScope::Brokers => apply_to(&mut self.brokers),
             ConfigScope::Broker(node) => {
                 let configs = self.broker.entry(*node).or_default();
-                change(configs);
+                apply_to(configs);
                 if configs.is_empty() {
                     self.broker.remove(node);
                 }
@@ -63,18 +64,21 @@ impl Image {
         Change::BrokersConfigured
     }
 
+    /// Sets a topic's target role in mirroring.
     pub(super) fn set_mirror(&mut self, id: TopicId, target: &MirrorTarget) -> Change {
-        let topic = self.topics.get_mut(&id).expect("the topic is there");
+        let topic = self.topics.get_mut(&id).expect("the topic exists");
         Arc::make_mut(topic).mirror = Some(target.clone());
         Change::TopicConfigured { topic: id }
     }
 
-    /// After a change of the layers below the topics' own.
-    pub(super) fn resolve_all(&mut self) {
+    /// Recomputes the effective settings of the broker and of all topics, after a change to the
+    /// broker configs.
+    pub(super) fn resolve_all/*>recompute_settings*/(&mut self) {
         self.settings = BrokerSettings::resolve(&self.layers());
         let mut topics = std::mem::take(&mut self.topics);
         for topic in topics.values_mut() {
             let settings = TopicSettings::resolve(&topic.configs, &self.layers());
+            // Copy a shared topic only if its settings have changed.
             if settings != topic.settings {
                 Arc::make_mut(topic).settings = settings;
             }
@@ -83,10 +87,13 @@ impl Image {
     }
 }
 
-/// Internal topics are flushed, whatever other topics are by default: what a coordinator has answered
-/// decides about records that are. They don't inherit the brokers' cleanup policy either: older versions have created
-/// them without one of their own, and retention would delete the coordinators' state.
-pub(super) fn keep_durable(name: &str, configs: &mut Configs) {
+/// Forces `durability=disk` on an internal topic, and defaults its cleanup policy to `compact`.
+/// Does nothing for other topics.
+///
+/// A coordinator's responses determine the outcome of flushed records, so its state must be flushed
+/// too. Older versions created internal topics without a cleanup policy. With the brokers' default
+/// policy, retention would delete the coordinators' state.
+pub(super) fn keep_durable/*>protect_internal_topic*/(name: &str, configs: &mut Configs) {
     if is_internal(name) {
         let disk = Durability::Disk.name();
         configs.insert("durability".to_owned(), disk.to_owned());

@@ -7,13 +7,17 @@ use crate::config::CORDONED;
 use crate::{Error, Kind};
 
 impl Image {
-    /// A node has one data directory, so any entry of `cordoned.log.dirs` means that one.
+    /// Returns whether a node is excluded from new replicas by `cordoned.log.dirs`. A node has one
+    /// data directory, so any entry refers to it.
     pub fn is_cordoned(&self, node: NodeId) -> bool {
-        let dirs = self.broker_configs(node).and_then(|own| own.get(CORDONED));
+        let dirs = self.broker_configs(node).and_then(|configs| configs.get(CORDONED));
         dirs.is_some_and(|dirs| !dirs.is_empty())
     }
 
-    /// Refuses new replicas on these nodes if one of them is cordoned.
+    /// Checks that all `nodes` may get new replicas.
+    ///
+    /// # Errors
+    /// `InvalidReplicaAssignment` if one of them is cordoned.
     pub(crate) fn check_cordons<'a>(
         &self,
         mut nodes: impl Iterator<Item = &'a NodeId>,
@@ -21,10 +25,10 @@ impl Image {
         let Some(node) = nodes.find(|node| self.is_cordoned(**node)) else {
             return Ok(());
         };
-        let why = format!(
+        let message = format!(
             "broker {node} takes no new replicas: its data directory is cordoned ({CORDONED})"
         );
-        Err(Error::new(Kind::InvalidReplicaAssignment, why))
+        Err(Error::new(Kind::InvalidReplicaAssignment, message))
     }
 }
 
@@ -74,12 +78,12 @@ mod tests {
             ..spec("u", -1)
         };
         assert_eq!(refusal(named), Kind::InvalidReplicaAssignment);
-        let asked = Reassignment {
+        let reassignment = Reassignment {
             topic: "t".into(),
             partition: PartitionIndex(0),
             nodes: Some(vec![NodeId(0), node]),
         };
-        let moved = plan_reassign(&image, &observed, &asked, false);
+        let moved = plan_reassign(&image, &observed, &reassignment, false);
         assert_eq!(moved.unwrap_err().kind, Kind::InvalidReplicaAssignment);
         assert!(plan_replication_factor(&image, &observed, "t", 3).is_err());
     }

@@ -1,4 +1,4 @@
-//! Which topic takes the dead letters of a share group (KIP-1191).
+//! The configuration of dead-letter topics for share groups (KIP-1191).
 
 use super::Image;
 use crate::config::{
@@ -6,49 +6,51 @@ use crate::config::{
 };
 use crate::{Error, Kind};
 
-const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
-const CREATES: &str = "errors.deadletterqueue.auto.create.topics.enable";
-const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+const COPIES/*>COPY_RECORD_ENABLE*/: &str = "errors.deadletterqueue.copy.record.enable";
+const CREATES/*>AUTO_CREATE_ENABLE*/: &str = "errors.deadletterqueue.auto.create.topics.enable";
+const PREFIX/*>TOPIC_NAME_PREFIX*/: &str = "errors.deadletterqueue.topic.name.prefix";
 
 impl Image {
-    /// The name of a group's dead-letter topic. The topic need not exist.
+    /// Returns the name of a group's dead-letter topic, if one is configured. The topic need not
+    /// exist.
     pub fn dead_letter_topic(&self, group: &str) -> Option<&str> {
         let name = self.group_configs(group)?.get(DEAD_LETTER_TOPIC)?;
         Some(name.as_str()).filter(|name| !name.is_empty())
     }
 
-    /// Whether a group's dead letters have the keys and values of their originals.
+    /// Returns whether a group's dead letters include the key and value of the original record.
     pub fn copies_dead_letters(&self, group: &str) -> bool {
-        let own = self.group_configs(group);
-        own.is_some_and(|own| self.layers().topic_value(own, group_definition(COPIES)) == "true")
+        let configs = self.group_configs(group);
+        configs.is_some_and(|configs| self.layers().topic_value(configs, group_definition(COPIES)) == "true")
     }
 
-    /// Whether this node may write dead letters to a topic, or create it for them if it doesn't exist.
+    /// Checks that this node may write dead letters to the topic `name`, or may create it if it
+    /// doesn't exist.
     ///
     /// # Errors
-    /// `InvalidConfig`, with the setting that forbids it.
+    /// `InvalidConfig`, naming the config that forbids it.
     pub fn check_dead_letter_topic(&self, name: &str) -> Result<(), Error> {
         let layers = self.layers();
-        let of_broker = |name| {
-            let definition = broker_definition(name).expect("a name of the table");
+        let broker_value = |name| {
+            let definition = broker_definition(name).expect("the config is in the table");
             layers.broker_value(definition).unwrap_or_default()
         };
-        let prefix = of_broker(PREFIX);
-        let takes = topic_definition(TAKES_DEAD_LETTERS);
-        let why = match self.topic_named(name) {
+        let prefix = broker_value(PREFIX);
+        let enable = topic_definition(TAKES_DEAD_LETTERS);
+        let message = match self.topic_named(name) {
             _ if !name.starts_with(&prefix) => {
                 format!("the name of topic {name} doesn't start with {prefix:?} ({PREFIX})")
             }
-            Some(topic) if layers.topic_value(topic.configs(), takes) != "true" => {
+            Some(topic) if layers.topic_value(topic.configs(), enable) != "true" => {
                 format!("topic {name} takes no dead letters: set {TAKES_DEAD_LETTERS}=true on it")
             }
-            None if of_broker(CREATES) != "true" => {
+            None if broker_value(CREATES) != "true" => {
                 format!(
                     "topic {name} doesn't exist: create it with {TAKES_DEAD_LETTERS}=true, or set {CREATES}=true"
                 )
             }
             _ => return Ok(()),
         };
-        Err(Error::new(Kind::InvalidConfig, why))
+        Err(Error::new(Kind::InvalidConfig, message))
     }
 }

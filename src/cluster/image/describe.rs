@@ -1,4 +1,4 @@
-//! What DescribeConfigs tells: every configuration with its value, source and synonyms.
+//! Builds the results of DescribeConfigs: each config with its value, source and synonyms.
 
 use corelog_base::NodeId;
 
@@ -8,80 +8,82 @@ use crate::config::{
     group_definitions, topic_definitions,
 };
 
-/// One of the values that count for a configuration.
+/// The value of a config in one layer, as DescribeConfigs lists it among the synonyms.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigSynonym {
     pub name: &'static str,
-    /// None if it must not be shown.
+    /// The value, or `None` if it is sensitive.
     pub value: Option<String>,
     pub source: ConfigSource,
 }
 
-/// A configuration as clients are told of it.
+/// A config as DescribeConfigs reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedConfig {
     pub name: &'static str,
-    /// None if there is none, or it must not be shown.
+    /// The effective value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
     pub source: ConfigSource,
     pub kind: ConfigType,
     pub read_only: bool,
     pub sensitive: bool,
-    /// The value that counts first, then what would count without it.
+    /// The values in all layers in order of precedence, starting with the effective one.
     pub synonyms: Vec<ConfigSynonym>,
     pub documentation: &'static str,
 }
 
 impl Image {
-    /// Every configuration of a topic.
+    /// Describes all configs of a topic.
     pub fn describe_topic(&self, topic: &Topic) -> Vec<DescribedConfig> {
         self.describe_topic_of(topic.configs())
     }
 
-    /// Every configuration of a topic on which these are set.
-    pub fn describe_topic_of(&self, configs: &Configs) -> Vec<DescribedConfig> {
+    /// Describes all configs of a topic on which `configs` are set. The topic need not exist.
+    pub fn describe_topic_of/*>describe_topic_with_configs*/(&self, configs: &Configs) -> Vec<DescribedConfig> {
         self.with_limits(self.describe_with(configs, topic_definitions()))
     }
 
-    /// No batch is decompressed beyond the largest request, so that is the default which counts. A value that somebody
-    /// has set is told as it is: tools that compare it with their own would set it again and again.
-    fn with_limits(&self, mut all: Vec<DescribedConfig>) -> Vec<DescribedConfig> {
-        let is_bounded = |config: &&mut DescribedConfig| {
+    /// Reports `socket.request.max.bytes` as the default of `max.decompressed.message.bytes`,
+    /// because no batch is decompressed beyond that size. An explicit value is reported unchanged.
+    /// Otherwise, tools that reconcile configs would keep setting it.
+    fn with_limits/*>with_decompression_limit*/(&self, mut configs: Vec<DescribedConfig>) -> Vec<DescribedConfig> {
+        let is_default_limit = |config: &&mut DescribedConfig| {
             config.name == "max.decompressed.message.bytes"
                 && config.source == ConfigSource::Default
         };
-        if let Some(config) = all.iter_mut().find(is_bounded) {
+        if let Some(config) = configs.iter_mut().find(is_default_limit) {
             config.value = Some(self.broker_settings().request_bytes_max.to_string());
             for synonym in &mut config.synonyms {
                 synonym.value.clone_from(&config.value);
             }
         }
-        all
+        configs
     }
 
-    /// Every configuration of a group, whether there is one or not.
+    /// Describes all configs of a group. The group need not exist.
     pub fn describe_group(&self, group: &str) -> Vec<DescribedConfig> {
-        let none = Configs::new();
-        let configs = self.group_configs(group).unwrap_or(&none);
+        let empty = Configs::new();
+        let configs = self.group_configs(group).unwrap_or(&empty);
         self.describe_with(configs, group_definitions())
     }
 
-    fn describe_with(
+    /// Describes each of `definitions` for a topic or a group on which `configs` are set.
+    fn describe_with/*>describe_resource*/(
         &self,
         configs: &Configs,
         definitions: &'static [Definition],
     ) -> Vec<DescribedConfig> {
         let layers = self.layers();
         let describe = |definition: &'static Definition| {
-            let found = layers.topic_values(configs, definition);
-            let (values, synonyms) = found
-                .map(|found| {
+            let (values, synonyms) = layers
+                .topic_values(configs, definition)
+                .map(|layer| {
                     let synonym = ConfigSynonym {
-                        name: found.name,
-                        value: Some(found.written),
-                        source: found.source,
+                        name: layer.name,
+                        value: Some(layer.written),
+                        source: layer.source,
                     };
-                    (found.value, synonym)
+                    (layer.value, synonym)
                 })
                 .unzip();
             described(definition, values, synonyms)
@@ -89,8 +91,8 @@ impl Image {
         definitions.iter().map(describe).collect()
     }
 
-    /// Every configuration of a broker. The file of another node is not known here: its values
-    /// are told without that layer.
+    /// Describes all configs of a broker. For another node the static layer is omitted, because its
+    /// file is not available here.
     pub fn describe_broker(&self, node: NodeId) -> Vec<DescribedConfig> {
         let layers = Layers {
             broker: self.broker_configs(node),
@@ -115,8 +117,9 @@ impl Image {
         self.with_limits(broker_definitions().iter().map(describe).collect())
     }
 
-    /// What is set for all brokers (Kafka's resource BROKER with an empty name), and only that.
-    pub fn describe_brokers(&self) -> Vec<DescribedConfig> {
+    /// Describes only the configs that are set dynamically for all brokers. In Kafka, this is the
+    /// BROKER resource with an empty name.
+    pub fn describe_brokers/*>describe_broker_defaults*/(&self) -> Vec<DescribedConfig> {
         let set = broker_definitions().iter().filter_map(|definition| {
             let value = self.brokers_configs().get(definition.name)?;
             let synonym = ConfigSynonym {
@@ -130,7 +133,9 @@ impl Image {
     }
 }
 
-fn described(
+/// Builds the description of one config from its values in order of precedence. Passwords are
+/// hidden.
+fn described/*>describe_config*/(
     definition: &'static Definition,
     values: Vec<String>,
     mut synonyms: Vec<ConfigSynonym>,

@@ -1,37 +1,39 @@
-//! What stands in the metadata and would be refused today.
+//! Warnings about stored configs that this version would reject.
 
 use super::Image;
 use crate::config::{Configs, Definition, broker_definition, find_topic_definition};
 
-/// A log is for reading: more of them say nothing new.
-const DOUBTS_MAX: usize = 32;
+/// The maximum number of warnings about stored configs. More would only flood the log.
+const DOUBTS_MAX/*>CONFIG_WARNINGS_MAX*/: usize = 32;
 
 impl Image {
-    /// Configurations that an earlier version took and this one refuses, a sentence each: they count as
-    /// they did, until somebody changes them.
-    pub fn doubts(&self) -> Vec<String> {
+    /// Returns a warning for each stored config that an earlier version accepted and this version
+    /// would reject. Such configs stay in effect until they are changed.
+    pub fn doubts/*>config_warnings*/(&self) -> Vec<String> {
         let layers = self.layers();
-        let mut doubts: Vec<String> = [layers.broker, layers.brokers]
+        let mut warnings: Vec<String> = [layers.broker, layers.brokers]
             .into_iter()
             .flatten()
             .flat_map(|configs| refused(configs, broker_definition))
             .collect();
         let contradictions = layers.broker_contradictions();
-        doubts.extend(contradictions.into_iter().map(|(_, why)| why));
+        warnings.extend(contradictions.into_iter().map(|(_, message)| message));
         for topic in self.topics().filter(|topic| !topic.configs().is_empty()) {
-            let own = layers.topic_contradictions(topic.configs()).into_iter();
-            // Those of all topics are told above.
-            let own = own.filter(|(pair, _)| topic.configs().keys().any(|name| pair.has(name)));
-            let own = own.map(|(_, why)| why);
-            let all = own.chain(refused(topic.configs(), find_topic_definition));
-            doubts.extend(all.map(|why| format!("topic {}: {why}", topic.name)));
+            let violations = layers.topic_contradictions(topic.configs()).into_iter();
+            // Violations that the topic only inherits have been reported above.
+            let violations = violations.filter(|(constraint, _)| topic.configs().keys().any(|name| constraint.has(name)));
+            let violations = violations.map(|(_, message)| message);
+            let messages = violations.chain(refused(topic.configs(), find_topic_definition));
+            warnings.extend(messages.map(|message| format!("topic {}: {message}", topic.name)));
         }
-        doubts.truncate(DOUBTS_MAX);
-        doubts
+        warnings.truncate(DOUBTS_MAX);
+        warnings
     }
 }
 
-fn refused(
+/// Returns the validation error of each value that was valid in an earlier version and no longer
+/// is.
+fn refused/*>legacy_value_errors*/(
     configs: &Configs,
     find: impl Fn(&str) -> Option<&'static Definition>,
 ) -> impl Iterator<Item = String> {

@@ -1,4 +1,5 @@
-//! Which nodes enforce ACLs by their settings, and whether all have to. Both are security entries.
+//! Tracks which nodes enforce ACLs by their own settings, and whether enforcement is cluster-wide.
+//! Both facts are stored as security entries.
 //!
 //! ```text
 //! no scope ──all nodes enforce──> Cluster <──a command──> PerNode ──a node is open──> no scope
@@ -10,29 +11,31 @@ use super::Image;
 use crate::policy::{PolicyChange, PolicyRequest, SecurityEntry};
 use crate::record::{LEVEL_OF_ENFORCEMENT, LEVEL_OF_POLICY, LEVELS, Node, Record};
 
-/// In UpdateFeatures, level 1 asks for [`AclScope::Cluster`] and 0 for [`AclScope::PerNode`]. It is also the entry's key.
+/// The feature name that sets the [`AclScope`] in UpdateFeatures: level 1 is [`AclScope::Cluster`],
+/// and level 0 is [`AclScope::PerNode`]. It is also the key of the security entry.
 pub const ACL_SCOPE_FEATURE: &str = "corelog.acl.enforcement";
-/// The node's id follows.
-const STANCE_PREFIX: &str = "acl.node/";
+/// The prefix of the security entry with a node's [`AclStance`]. The node's id follows it.
+const STANCE_PREFIX/*>ACL_MODE_KEY_PREFIX*/: &str = "acl.node/";
 
-/// Who decides whether a node enforces ACLs. The numbers are stored.
+/// Whether ACL enforcement is cluster-wide or left to each node. The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AclScope {
-    /// An administrator lets nodes start without ACLs, and none has yet.
+    /// An administrator has allowed nodes to start without ACLs, and no node has done so yet.
     PerNode = 0,
-    /// ACLs hold on every node, whatever its settings say.
+    /// Every node enforces ACLs, regardless of its settings.
     Cluster = 1,
 }
 
-/// What a node's own settings say. The numbers are stored.
+/// Whether a node's own settings enforce ACLs. The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AclStance {
+pub enum AclStance/*>NodeAclMode*/ {
     Open = 0,
     Enforcing = 1,
 }
 
 impl Image {
-    /// Without one, each node goes by its settings.
+    /// Returns the recorded scope of ACL enforcement. If there is none, each node follows its own
+    /// settings.
     pub fn acl_scope(&self) -> Option<AclScope> {
         match self.security_entries().get(ACL_SCOPE_FEATURE)? {
             [0] => Some(AclScope::PerNode),
@@ -40,8 +43,9 @@ impl Image {
         }
     }
 
-    /// None if the node has not reported, or has gone back to a version that doesn't report.
-    pub fn acl_stance(&self, node: NodeId) -> Option<AclStance> {
+    /// Returns the ACL mode that a node has reported. Returns `None` if it has not reported, or has
+    /// been downgraded to a version that doesn't report.
+    pub fn acl_stance/*>node_acl_mode*/(&self, node: NodeId) -> Option<AclStance> {
         self.node(node).filter(|node| reports(node))?;
         match self.security_entries().get(&stance_key(node))? {
             [0] => Some(AclStance::Open),
@@ -49,28 +53,31 @@ impl Image {
         }
     }
 
-    /// The nodes that have reported this stance.
-    pub fn nodes_with(&self, stance: AclStance) -> Vec<NodeId> {
+    /// Returns the nodes that have reported this ACL mode.
+    pub fn nodes_with/*>nodes_with_acl_mode*/(&self, mode: AclStance) -> Vec<NodeId> {
         let nodes = self.nodes().map(|node| node.id);
         nodes
-            .filter(|node| self.acl_stance(*node) == Some(stance))
+            .filter(|node| self.acl_stance(*node) == Some(mode))
             .collect()
     }
 
-    /// What a node has yet to tell the controller. A cluster in which no node has ever enforced ACLs stores nothing.
-    pub fn stance_report(&self, node: NodeId, stance: AclStance) -> Option<PolicyRequest> {
+    /// Returns the request with which a node reports its ACL mode to the controller, or `None` if
+    /// no report is due. A cluster in which no node has ever enforced ACLs stores no modes.
+    pub fn stance_report/*>acl_mode_report*/(&self, node: NodeId, mode: AclStance) -> Option<PolicyRequest> {
         let is_due = self.level() >= LEVEL_OF_POLICY
-            && (stance == AclStance::Enforcing || self.has_stances())
+            && (mode == AclStance::Enforcing || self.has_stances())
             && self.node(node).is_some_and(reports)
-            && self.acl_stance(node) != Some(stance);
-        is_due.then(|| self.set_entry(&stance_key(node), stance as u8))
+            && self.acl_stance(node) != Some(mode);
+        is_due.then(|| self.set_entry(&stance_key(node), mode as u8))
     }
 
-    pub fn scope_request(&self, scope: AclScope) -> PolicyRequest {
+    /// Returns the request that sets the scope of ACL enforcement.
+    pub fn scope_request/*>acl_scope_request*/(&self, scope: AclScope) -> PolicyRequest {
         self.set_entry(ACL_SCOPE_FEATURE, scope as u8)
     }
 
-    /// The records that follow from the nodes' stances.
+    /// Plans the records that update the [`AclScope`] from the nodes' reported modes, and that
+    /// delete the modes of removed nodes.
     pub fn plan_acl_scope(&self) -> Vec<Record> {
         if self.level() < LEVEL_OF_ENFORCEMENT || !self.has_stances() {
             return Vec::new();
@@ -81,12 +88,12 @@ impl Image {
                 value,
             }))
         };
-        let members: Vec<String> = self.nodes().map(|node| stance_key(node.id)).collect();
-        let stances = self.security_entries().with_prefix(STANCE_PREFIX);
-        let removed = stances.filter(|(key, _)| members.iter().all(|member| member != key));
+        let member_keys: Vec<String> = self.nodes().map(|node| stance_key(node.id)).collect();
+        let modes = self.security_entries().with_prefix(STANCE_PREFIX);
+        let removed = modes.filter(|(key, _)| member_keys.iter().all(|member| member != key));
         let mut records: Vec<Record> = removed.map(|(key, _)| record(key, None)).collect();
         match self.acl_scope() {
-            None if self.nodes_with(AclStance::Enforcing).len() == members.len() => {
+            None if self.nodes_with(AclStance::Enforcing).len() == member_keys.len() => {
                 records.push(record(
                     ACL_SCOPE_FEATURE,
                     Some(vec![AclScope::Cluster as u8]),
@@ -100,7 +107,8 @@ impl Image {
         records
     }
 
-    /// The cluster is new, and gets its feature level once all its nodes have registered.
+    /// Returns whether the cluster is new and still at its initial feature level. The level is
+    /// raised once all nodes have registered.
     pub fn is_forming(&self) -> bool {
         self.level() <= *LEVELS.start()
             && self
@@ -108,7 +116,8 @@ impl Image {
                 .all(|node| *node.versions.end() >= LEVEL_OF_POLICY)
     }
 
-    /// False while some node may still bring the first administrator. Such a node reports its stance only afterwards.
+    /// Returns whether the set of users can be relied on. It can't while some node may still create
+    /// the first administrator. Such a node reports its ACL mode only afterwards.
     pub fn are_users_known(&self) -> bool {
         let is_awaited = |node: &Node| {
             self.level() >= LEVEL_OF_POLICY && reports(node) && self.acl_stance(node.id).is_none()
@@ -118,23 +127,27 @@ impl Image {
             || !(self.is_forming() || self.nodes().any(is_awaited))
     }
 
-    fn has_stances(&self) -> bool {
+    /// Returns whether the ACL mode of any node is stored.
+    fn has_stances/*>has_acl_modes*/(&self) -> bool {
         self.security_entries()
             .with_prefix(STANCE_PREFIX)
             .next()
             .is_some()
     }
 
-    fn set_entry(&self, key: &str, value: u8) -> PolicyRequest {
+    /// Builds a compare-and-set request that replaces the current value of a security entry.
+    fn set_entry/*>set_entry_request*/(&self, key: &str, value: u8) -> PolicyRequest {
         let expected = self.security_entries().get(key).map(<[u8]>::to_vec);
         PolicyRequest::set_entry(key, expected, Some(vec![value]))
     }
 }
 
-fn reports(node: &Node) -> bool {
+/// Returns whether the node runs a version that reports its ACL mode.
+fn reports/*>reports_acl_mode*/(node: &Node) -> bool {
     *node.versions.end() >= LEVEL_OF_ENFORCEMENT
 }
 
-fn stance_key(node: NodeId) -> String {
+/// Returns the key of the security entry with a node's ACL mode.
+fn stance_key/*>acl_mode_key*/(node: NodeId) -> String {
     format!("{STANCE_PREFIX}{node}")
 }

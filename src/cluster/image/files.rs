@@ -1,4 +1,5 @@
-//! What the members' files say about the settings that belong to the cluster, and what holds.
+//! The cluster-wide settings: the values in each node's configuration file, and the recorded values
+//! that are in effect.
 
 use corelog_base::NodeId;
 
@@ -7,50 +8,59 @@ use crate::config::{Layers, SHARED};
 use crate::record::{LEVEL_OF_SAFETY_RULES, NodeFile};
 
 impl Image {
-    /// The values that take the place of every node's file. None until all members have reported theirs: each node goes
-    /// by its own file until then.
+    /// Returns the recorded cluster-wide settings, which replace those in each node's file. Returns
+    /// `None` until all members have reported their files. Until then, each node uses its own file.
     pub fn cluster_settings(&self) -> Option<&Configs> {
         self.cluster_settings.as_ref()
     }
 
-    /// By node.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &NodeFile> {
+    /// Returns the reported configuration files, ordered by node id.
+    pub(crate) fn files/*>config_files*/(&self) -> impl Iterator<Item = &NodeFile> {
         self.files.values()
     }
 
-    pub(crate) fn file(&self, node: NodeId) -> Option<&NodeFile> {
+    /// Returns the cluster-wide settings that a node has reported from its configuration file.
+    pub(crate) fn file/*>config_file*/(&self, node: NodeId) -> Option<&NodeFile> {
         self.files.get(&node)
     }
 
-    /// False between a start with an edited file and the record of that edit, which may lift a limit.
-    pub fn knows_own_file(&self) -> bool {
-        let known = self.file(self.local.node());
-        let is_same = known.is_some_and(|file| file.values == self.local.shared());
+    /// Returns whether the metadata reflects the local node's current configuration file. After a
+    /// start with an edited file, this is false until the edit is recorded. Such an edit may raise
+    /// a retention limit.
+    pub fn knows_own_file/*>is_local_file_recorded*/(&self) -> bool {
+        let recorded = self.file(self.local.node());
+        let is_same = recorded.is_some_and(|file| file.values == self.local.shared());
+        // Below this feature level, files are not reported.
         is_same || self.level() < LEVEL_OF_SAFETY_RULES
     }
 
-    /// Whether the settings of this image are the ones to delete by. Until the cluster has recorded its own, that needs
-    /// all reported files to be the same.
-    pub fn has_settings_to_delete_by(&self) -> bool {
+    /// Returns whether data may be deleted according to the settings of this image. The local file
+    /// must be recorded. Until the cluster has recorded its settings, all reported files must also
+    /// agree.
+    pub fn has_settings_to_delete_by/*>are_settings_safe_for_deletion*/(&self) -> bool {
         self.knows_own_file() && !self.waits_for_files()
     }
 
-    fn waits_for_files(&self) -> bool {
+    /// Returns whether a reported file differs from the local one while the cluster has not
+    /// recorded its settings yet.
+    fn waits_for_files/*>has_unresolved_file_conflict*/(&self) -> bool {
         let differs = |file: &NodeFile| file.values != self.local.shared();
         self.cluster_settings.is_none() && self.files().any(differs)
     }
 
-    /// Where this node's file, or a value for this broker alone, says something else than what holds: a sentence each.
-    pub fn overruled(&self) -> Vec<String> {
+    /// Returns a warning for each cluster-wide setting whose effective value differs from this
+    /// node's file or from its per-broker config. Before the settings are recorded, warns if
+    /// conflicting files block deletion.
+    pub fn overruled/*>overridden_setting_warnings*/(&self) -> Vec<String> {
         let Some(recorded) = self.cluster_settings() else {
             return Vec::from_iter(self.waits_for_files().then(|| self.name_awaited()));
         };
         let node = self.local.node();
         let values = self.local.shared();
-        let mut all = Vec::new();
-        for shared in SHARED {
-            let name = shared.name;
-            let [own, held] = [&values, recorded].map(|file| shared.value(&self.file_layers(file)));
+        let mut warnings = Vec::new();
+        for setting in SHARED {
+            let name = setting.name;
+            let [local_value, cluster_value] = [&values, recorded].map(|file| setting.value(&self.file_layers(file)));
             let is_proposed = self
                 .file(node)
                 .is_some_and(|file| file.proposes.contains(name));
@@ -59,24 +69,25 @@ impl Image {
             } else {
                 "correct the file, or edit the files of all members"
             };
-            if own != held {
-                all.push(format!(
-                    "its configuration gives {name}={own}, but the cluster has recorded {held}: {advice}"
+            if local_value != cluster_value {
+                warnings.push(format!(
+                    "its configuration gives {name}={local_value}, but the cluster has recorded {cluster_value}: {advice}"
                 ));
             }
-            let own = self.broker_configs(node).and_then(|set| shared.named(set));
-            let held = shared.value(&self.layers());
-            if let Some(own) = own.filter(|own| *own != held) {
-                all.push(format!(
-                    "{name}={own} is set for this broker alone, but the cluster goes by {held}: set it for all \
+            let local_value = self.broker_configs(node).and_then(|configs| setting.named(configs));
+            let cluster_value = setting.value(&self.layers());
+            if let Some(local_value) = local_value.filter(|local_value| *local_value != cluster_value) {
+                warnings.push(format!(
+                    "{name}={local_value} is set for this broker alone, but the cluster goes by {cluster_value}: set it for all \
                      brokers, or delete it"
                 ));
             }
         }
-        all
+        warnings
     }
 
-    fn name_awaited(&self) -> String {
+    /// Returns the warning that deletion waits for the nodes that have not reported their files.
+    fn name_awaited/*>awaited_files_warning*/(&self) -> String {
         let awaited = self.nodes().filter(|node| self.file(node.id).is_none());
         let awaited: Vec<String> = awaited.map(|node| node.id.to_string()).collect();
         format!(
@@ -86,7 +97,8 @@ impl Image {
         )
     }
 
-    /// Only these values of a file, and the defaults.
+    /// Returns config layers that consist only of the cluster-wide settings in `file` and the
+    /// defaults.
     pub(crate) fn file_layers<'a>(&self, file: &'a Configs) -> Layers<'a> {
         Layers {
             cluster: Some(file),
@@ -95,17 +107,20 @@ impl Image {
         }
     }
 
-    /// The cluster has never had another member, so a value for its one broker is one for all.
-    pub(crate) fn is_single(&self) -> bool {
+    /// Returns whether the cluster has never had more than one node. A per-broker config then
+    /// counts as cluster-wide.
+    pub(crate) fn is_single/*>has_always_been_single_node*/(&self) -> bool {
         self.members_most <= 1
     }
 
-    pub(super) fn note_file(&mut self, file: &NodeFile) -> Change {
+    /// Stores the cluster-wide settings that a node has reported from its file.
+    pub(super) fn note_file/*>set_config_file*/(&mut self, file: &NodeFile) -> Change {
         self.files.insert(file.node, file.clone());
         Change::Nothing
     }
 
-    pub(super) fn record_settings(&mut self, values: &Configs) -> Change {
+    /// Replaces the recorded cluster-wide settings, and recomputes all effective settings.
+    pub(super) fn record_settings/*>set_cluster_settings*/(&mut self, values: &Configs) -> Change {
         self.cluster_settings = Some(values.clone());
         self.resolve_all();
         Change::BrokersConfigured

@@ -1,4 +1,5 @@
-//! Members of the cluster, of the metadata's group and of partitions come and go.
+//! Applies membership changes to the image: of the cluster, of the metadata group, and of
+//! partitions.
 
 use std::sync::Arc;
 
@@ -9,19 +10,22 @@ use crate::BrokerSettings;
 use crate::record::{Admitted, LEVEL_OF_MOVES, Moving, Node, NodeState, Partition};
 
 impl Image {
-    /// The nodes that new partitions may have replicas on. The initial members of a cluster register one after the other,
-    /// and a topic may be created in between, so they count before they have registered.
-    pub(crate) fn hosts(&self) -> impl Iterator<Item = NodeId> {
+    /// Returns the nodes on which new partitions may have replicas: all that are not leaving.
+    /// Initial members count before they have registered, because they register one by one and a
+    /// topic may be created in between.
+    pub(crate) fn hosts/*>placement_candidates*/(&self) -> impl Iterator<Item = NodeId> {
         let staying = self.nodes().filter(|n| n.state != NodeState::Leaving);
         staying.map(|node| node.id).chain(self.unregistered())
     }
 
-    pub(crate) fn unregistered(&self) -> impl Iterator<Item = NodeId> {
+    /// Returns the voters of the controller quorum that have not registered as nodes yet.
+    pub(crate) fn unregistered/*>unregistered_voters*/(&self) -> impl Iterator<Item = NodeId> {
         let voters = self.voters.iter().map(|voter| voter.node);
         voters.filter(|node| self.node(*node).is_none())
     }
 
-    pub(super) fn choose_voters(&mut self, voters: &[Member]) -> Change {
+    /// Replaces the target voters of the controller quorum.
+    pub(super) fn choose_voters/*>set_voters*/(&mut self, voters: &[Member]) -> Change {
         self.voters = voters.to_vec();
         self.know(voters);
         self.count_members(voters.len());
@@ -29,20 +33,23 @@ impl Image {
         Change::Nothing
     }
 
-    pub(super) fn choose_learners(&mut self, learners: &[Member]) -> Change {
+    /// Replaces the target learners of the metadata group.
+    pub(super) fn choose_learners/*>set_learners*/(&mut self, learners: &[Member]) -> Change {
         self.learners = learners.to_vec();
         self.know(learners);
         self.change_metadata();
         Change::Nothing
     }
 
+    /// Records that a node may join, and reserves its id.
     pub(super) fn admit(&mut self, admitted: &Admitted) -> Change {
         self.next_node = self.next_node.max(admitted.node.0.saturating_add(1));
         self.admitted.insert(admitted.node, admitted.clone());
         Change::Nothing
     }
 
-    pub(super) fn forget(&mut self, node: NodeId) -> Change {
+    /// Removes a node with its configs and its load.
+    pub(super) fn forget/*>remove_node*/(&mut self, node: NodeId) -> Change {
         self.nodes.remove(&node);
         self.admitted.remove(&node);
         self.broker.remove(&node);
@@ -51,48 +58,54 @@ impl Image {
         Change::Nothing
     }
 
-    /// The initial voters are no change. Before this level there were no others.
-    fn change_metadata(&mut self) {
+    /// Starts a new epoch of the metadata group's membership. Does nothing below
+    /// [`LEVEL_OF_MOVES`], where there are only the initial voters, which have epoch 0.
+    fn change_metadata/*>advance_members_epoch*/(&mut self) {
         if self.level() >= LEVEL_OF_MOVES {
             self.changes += 1;
             self.members_epoch = self.changes;
         }
     }
 
-    /// Ids of replicas and of nodes are never given twice.
-    pub(super) fn know(&mut self, members: &[Member]) {
+    /// Advances the counters for replica ids and node ids past `members`, so that no id is assigned
+    /// twice.
+    pub(super) fn know/*>reserve_member_ids*/(&mut self, members: &[Member]) {
         for member in members {
             self.next_replica = self.next_replica.max(member.id + 1);
             self.next_node = self.next_node.max(member.node.0.saturating_add(1));
         }
     }
 
-    pub(super) fn register(&mut self, node: &Node) {
+    /// Adds or updates a node. Its load is recounted if it is new or its core count has changed.
+    pub(super) fn register/*>register_node*/(&mut self, node: &Node) {
         self.next_node = self.next_node.max(node.id.0.saturating_add(1));
         self.admitted.remove(&node.id);
-        let before = self.nodes.insert(node.id, node.clone());
-        if before.is_none_or(|before| before.cores != node.cores) {
+        let previous = self.nodes.insert(node.id, node.clone());
+        if previous.is_none_or(|previous| previous.cores != node.cores) {
             let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
             self.load.set(node.id, node.cores, partitions);
         }
         self.count_members(self.nodes.len());
     }
 
-    /// Some defaults depend on how many members there ever were.
-    fn count_members(&mut self, members: usize) {
-        let members = u32::try_from(members).unwrap_or(u32::MAX);
-        if members > self.members_most {
-            self.members_most = members;
+    /// Raises the peak node count if `node_count` exceeds it, and recomputes the broker defaults
+    /// that depend on it.
+    fn count_members/*>update_peak_node_count*/(&mut self, node_count: usize) {
+        let node_count = u32::try_from(node_count).unwrap_or(u32::MAX);
+        if node_count > self.members_most {
+            self.members_most = node_count;
             self.settings = BrokerSettings::resolve(&self.layers());
         }
     }
 
-    pub(super) fn pin(&mut self, topic: TopicId, is_pinned: bool) -> Change {
-        let topic = self.topics.get_mut(&topic).expect("the topic is there");
+    /// Excludes a topic from balancing, or includes it again.
+    pub(super) fn pin/*>set_pinned*/(&mut self, topic: TopicId, is_pinned: bool) -> Change {
+        let topic = self.topics.get_mut(&topic).expect("the topic exists");
         Arc::make_mut(topic).is_pinned = is_pinned;
         Change::Nothing
     }
 
+    /// Starts a partition's move or replaces its target, and assigns the move a new epoch.
     pub(super) fn begin_move(
         &mut self,
         topic: TopicId,
@@ -107,6 +120,7 @@ impl Image {
         })
     }
 
+    /// Completes a partition's move, with `replicas` as its new replicas.
     pub(super) fn end_move(
         &mut self,
         topic: TopicId,
@@ -119,16 +133,18 @@ impl Image {
         })
     }
 
-    fn change_members(
+    /// Applies `change` to a partition, and keeps the load, the replica id counter and the set of
+    /// moves consistent.
+    fn change_members/*>update_partition*/(
         &mut self,
         id: TopicId,
         index: PartitionIndex,
         change: impl FnOnce(&mut Partition),
     ) -> Change {
-        let topic = self.topics.get_mut(&id).expect("the topic is there");
-        let at = usize::try_from(index.0).ok();
-        let partition = at.and_then(|at| Arc::make_mut(topic).partitions.get_mut(at));
-        let partition = partition.expect("the partition is there");
+        let topic = self.topics.get_mut(&id).expect("the topic exists");
+        let position = usize::try_from(index.0).ok();
+        let partition = position.and_then(|position| Arc::make_mut(topic).partitions.get_mut(position));
+        let partition = partition.expect("the partition exists");
         self.load.remove(partition);
         change(partition);
         self.load.add(partition);

@@ -1,4 +1,5 @@
-//! The topics that this cluster shares with others: patterns, exclusions, and the sources' settings.
+//! The metadata about mirroring between this cluster and others: topic patterns, exclusions, and
+//! the settings of source topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,15 +10,20 @@ use corelog_base::{
 
 use super::{Change, Image, Topic};
 
-/// The facts that outlive a topic, or precede it.
+/// The mirroring metadata that is not stored with a topic, because it may precede or outlive the
+/// topic.
 #[derive(Clone, Default, PartialEq, Debug)]
-pub(super) struct Pairs {
+pub(super) struct Pairs/*>MirrorPairs*/ {
+    /// The topic patterns of the mirror processes, each with the matching topics that have no
+    /// mirror.
     patterns: BTreeMap<PairPattern, Vec<UnmirroredTopic>>,
+    /// The topics that are excluded from mirroring, by name.
     exclusions: BTreeMap<String, Exclusion>,
 }
 
 impl Pairs {
-    /// The mirror process that has reported the topic may no longer run.
+    /// Removes `topic` from the unmirrored topics of all patterns. The mirror process that reported
+    /// it can't be relied on to do so, because it may no longer run.
     fn withdraw_findings(&mut self, topic: &str) {
         for unmirrored in self.patterns.values_mut() {
             unmirrored.retain(|finding| finding.topic != topic);
@@ -26,25 +32,28 @@ impl Pairs {
 }
 
 impl Topic {
-    /// The settings of its source, as the mirror process last stored them. On a writable topic, a
-    /// value that a client sets replaces the stored one.
+    /// Returns the settings of the source topic, as the mirror process last stored them. On a
+    /// writable topic, a value that a client sets replaces the stored one.
     pub fn source_settings(&self) -> &SourceSettings {
         &self.source_settings
     }
 
-    /// Whether it is a mirror whose operator has set a shorter retention than its source has.
-    pub fn has_own_retention(&self) -> bool {
+    /// Returns whether this is a mirror on which an operator has set a shorter retention than its
+    /// source has.
+    pub fn has_own_retention/*>has_shortened_retention*/(&self) -> bool {
         self.is_mirror() && self.shortened_retention().next().is_some()
     }
 
+    /// Returns whether the topic's target role is to mirror a topic of another cluster.
     pub(crate) fn is_mirror(&self) -> bool {
         self.mirror()
             .is_some_and(|target| target.role == Role::Mirror)
     }
 
-    /// The keys that an operator has set below the source's values, with those values.
+    /// Returns the configs that an operator has set lower than on the source, each with the
+    /// source's value.
     pub(crate) fn shortened_retention(&self) -> impl Iterator<Item = (&String, &String)> {
-        // -1 is no limit.
+        // -1 means no limit, and doesn't parse as a `u64`.
         let limit = |value: &String| value.parse().unwrap_or(u64::MAX);
         self.source_settings
             .iter()
@@ -56,22 +65,24 @@ impl Topic {
 }
 
 impl Image {
-    /// The patterns of all mirror processes, each with the topics for which it found no mirror.
+    /// Returns the topic patterns of all mirror processes, each with the matching topics that have
+    /// no mirror.
     pub fn pair_patterns(&self) -> &BTreeMap<PairPattern, Vec<UnmirroredTopic>> {
         &self.pairs.patterns
     }
 
-    /// The topics that get no mirror, by name.
+    /// Returns the topics that are excluded from mirroring, by name.
     pub fn mirror_exclusions(&self) -> &BTreeMap<String, Exclusion> {
         &self.pairs.exclusions
     }
 
-    /// The findings of all patterns.
+    /// Returns the source topics that match a pattern but have no mirror.
     pub fn unmirrored_topics(&self) -> impl Iterator<Item = &UnmirroredTopic> {
         self.pairs.patterns.values().flatten()
     }
 
-    pub(super) fn change_pair(&mut self, change: &PairChange) -> Change {
+    /// Applies a change to the mirror patterns, the exclusions, or a topic's source settings.
+    pub(super) fn change_pair/*>apply_pair_change*/(&mut self, change: &PairChange) -> Change {
         let pairs = Arc::make_mut(&mut self.pairs);
         match change {
             PairChange::SetPattern(pattern, unmirrored) => {
@@ -90,7 +101,7 @@ impl Image {
             }
             PairChange::FollowSettings(update) => {
                 let id = self.names[update.topic.as_str()];
-                let topic = self.topics.get_mut(&id).expect("the topic is there");
+                let topic = self.topics.get_mut(&id).expect("the topic exists");
                 Arc::make_mut(topic).source_settings = update.source_settings.clone();
                 return Change::TopicConfigured { topic: id };
             }
@@ -98,7 +109,8 @@ impl Image {
         Change::Nothing
     }
 
-    /// The changes that make the present state. Exclusions come first: they remove findings.
+    /// Returns the changes that rebuild the current mirroring metadata, for a snapshot. Exclusions
+    /// come first, because applying one removes findings.
     pub(super) fn pair_changes(&self) -> Vec<PairChange> {
         let mut changes = Vec::new();
         for (topic, exclusion) in &self.pairs.exclusions {

@@ -10,7 +10,8 @@ impl Image {
         &self.policy.users
     }
 
-    /// A caller that keeps a clone makes the next change copy the index of principals.
+    /// Returns the ACLs. While a caller holds a clone of the `Arc`, the next change has to copy the
+    /// index of principals.
     pub fn acls(&self) -> &Arc<Acls> {
         &self.policy.acls
     }
@@ -19,10 +20,12 @@ impl Image {
         &self.policy.quotas
     }
 
+    /// Returns the key-value store for security state, such as the scope of ACL enforcement.
     pub fn security_entries(&self) -> &SecurityEntries {
         &self.policy.entries
     }
 
+    /// Returns the users, ACLs, quotas and security entries together.
     pub(crate) fn policy(&self) -> &Policy {
         &self.policy
     }

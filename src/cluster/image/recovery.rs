@@ -1,4 +1,4 @@
-//! What one node makes of the metadata when all others are lost.
+//! Rewrites the metadata for a single surviving node, after all other nodes are lost.
 
 use corelog_base::{GroupId, Member};
 
@@ -7,52 +7,57 @@ use crate::ClusterId;
 use crate::config::is_shared;
 use crate::record::{LEVEL, LEVEL_FEATURE, NodeState, Record};
 
-/// The lost nodes may have given out producer ids of which this one has not heard: more than a million would take
-/// them a thousand blocks.
-const PRODUCER_IDS_UNHEARD: i64 = 1_000_000;
+/// The number of producer ids that a recovery skips, because the lost nodes may have allocated ids
+/// that the survivor has no record of. To exceed it, they would have needed a thousand blocks.
+const PRODUCER_IDS_UNHEARD/*>PRODUCER_IDS_SKIPPED*/: i64 = 1_000_000;
 
 impl Image {
-    /// The same topics and configurations, as one record, in a cluster that has another id and this member only.
-    /// Each partition has one replica, which is here: the one whose log `replica_of` knows, or a new one.
-    /// No member of any group followed a target with an epoch above `epoch`.
-    pub fn alone(
+    /// Returns a snapshot with the same topics and configs, for a new cluster whose only member is
+    /// `survivor`.
+    ///
+    /// Each partition gets one replica, on the survivor. `replica_of` returns the id of an existing
+    /// local replica. Without one, a new id is assigned. `epoch` must be at least the highest epoch
+    /// of a target that a member of any group has followed.
+    pub fn alone/*>single_node_snapshot*/(
         &self,
         cluster: ClusterId,
-        me: Member,
+        survivor: Member,
         epoch: u32,
         replica_of: impl Fn(GroupId) -> Option<u64>,
     ) -> Record {
-        let mut all = self.all();
-        all.cluster = Some(cluster);
-        all.nodes.retain(|node| node.id == me.node);
-        // Nobody is left who could take its partitions.
-        all.nodes
+        let mut snapshot = self.all();
+        snapshot.cluster = Some(cluster);
+        snapshot.nodes.retain(|node| node.id == survivor.node);
+        // Cancel any drain, because no other node is left to take the partitions.
+        snapshot.nodes
             .iter_mut()
             .for_each(|node| node.state = NodeState::Active);
-        all.broker.retain(|node, _| *node == me.node);
-        all.files.retain(|file| file.node == me.node);
-        if all.cluster_settings.is_some() && !self.is_single() {
-            // These values have not counted, and would for a single node.
-            for configs in all.broker.values_mut() {
+        snapshot.broker.retain(|node, _| *node == survivor.node);
+        snapshot.files.retain(|file| file.node == survivor.node);
+        if snapshot.cluster_settings.is_some() && !self.is_single() {
+            // Per-broker values of cluster-wide settings were ignored so far. Drop them, or they
+            // would take effect on a single node.
+            for configs in snapshot.broker.values_mut() {
                 configs.retain(|name, _| !is_shared(name));
             }
         }
-        all.admitted.clear();
-        (all.voters, all.learners) = (vec![me], Vec::new());
-        // New topics get as many replicas as there are nodes.
-        all.members_most = 1;
-        all.features.insert(LEVEL_FEATURE.into(), LEVEL);
-        all.changes = all.changes.max(epoch) + 1;
-        all.members_epoch = all.changes;
-        all.next_producer += PRODUCER_IDS_UNHEARD;
-        all.next_replica = all.next_replica.max(me.id + 1);
-        for partition in all.topics.iter_mut().flat_map(|t| &mut t.partitions) {
-            let id = replica_of(partition.group).unwrap_or(all.next_replica);
-            all.next_replica = all.next_replica.max(id + 1);
-            partition.replicas = vec![Member { node: me.node, id }];
+        snapshot.admitted.clear();
+        snapshot.voters = vec![survivor];
+        snapshot.learners = Vec::new();
+        // This resets the default replication factor to 1.
+        snapshot.members_most = 1;
+        snapshot.features.insert(LEVEL_FEATURE.into(), LEVEL);
+        snapshot.changes = snapshot.changes.max(epoch) + 1;
+        snapshot.members_epoch = snapshot.changes;
+        snapshot.next_producer += PRODUCER_IDS_UNHEARD;
+        snapshot.next_replica = snapshot.next_replica.max(survivor.id + 1);
+        for partition in snapshot.topics.iter_mut().flat_map(|t| &mut t.partitions) {
+            let id = replica_of(partition.group).unwrap_or(snapshot.next_replica);
+            snapshot.next_replica = snapshot.next_replica.max(id + 1);
+            partition.replicas = vec![Member { node: survivor.node, id }];
             partition.moving = None;
         }
-        Record::Snapshot(Box::new(all))
+        Record::Snapshot(Box::new(snapshot))
     }
 }
 
@@ -89,27 +94,27 @@ mod tests {
             },
         };
         let _ = apply(&mut image, &[moving]);
-        let me = voter(1);
+        let survivor = voter(1);
         let other = ClusterId([6; 16]);
         let leaving = Node {
             state: NodeState::Leaving,
             ..node(1)
         };
         let _ = apply(&mut image, &[Record::Node(leaving)]);
-        // It had this replica before the partition was there with another id.
-        let record = image.alone(other, me, 70, |asked| (asked == group).then_some(90));
+        // The survivor's log has an older replica id than the metadata lists for this partition.
+        let record = image.alone(other, survivor, 70, |queried| (queried == group).then_some(90));
         let mut alone = image.clone();
         let _ = alone.apply(&record);
         assert_eq!(alone.cluster_id(), Some(other));
-        assert_eq!((alone.voters(), alone.learners()), (&[me][..], &[][..]));
+        assert_eq!((alone.voters(), alone.learners()), (&[survivor][..], &[][..]));
         let nodes: Vec<_> = alone.nodes().map(|node| (node.id, node.state)).collect();
-        assert_eq!(nodes, [(me.node, NodeState::Active)]);
+        assert_eq!(nodes, [(survivor.node, NodeState::Active)]);
         let topic = alone.topic_named("orders").unwrap();
         let replicas = topic.partitions().iter().map(|p| p.replicas.clone());
-        let member = |id| vec![Member { node: me.node, id }];
+        let member = |id| vec![Member { node: survivor.node, id }];
         assert_eq!(replicas.collect::<Vec<_>>(), [member(90), member(91)]);
         assert_eq!((alone.moves().count(), alone.members_epoch()), (0, 71));
-        // What others may have been given is given to nobody else.
+        // Ids that the lost nodes may have assigned are not reused.
         assert!(alone.next_replica() > 91 && alone.next_producer() > image.next_producer());
         assert!(alone.next_node() > NodeId(2));
         assert_eq!(alone.replicas_max(), 1);

@@ -1,4 +1,4 @@
-//! The image as one record, and back.
+//! Converts the image to a snapshot, and restores it from one.
 
 use std::sync::Arc;
 
@@ -9,12 +9,14 @@ use crate::BrokerSettings;
 use crate::record::{Record, Snapshot, TopicCreated};
 
 impl Image {
-    /// Everything as one record; applying it to any image gives this one.
+    /// Returns all metadata as one record. Applying it to any image reproduces this one.
     pub fn snapshot(&self) -> Record {
         Record::Snapshot(Box::new(self.all()))
     }
 
-    pub(super) fn all(&self) -> Snapshot {
+    /// Copies the replicated state into a snapshot. Derived state and the local configuration are
+    /// left out.
+    pub(super) fn all/*>to_snapshot*/(&self) -> Snapshot {
         let topic = |topic: &Topic| TopicCreated {
             id: topic.id,
             name: topic.name.clone(),
@@ -50,6 +52,8 @@ impl Image {
         }
     }
 
+    /// Replaces the image with the contents of a snapshot. The local node's static configuration is
+    /// kept.
     pub(super) fn restore(&mut self, snapshot: &Snapshot) {
         let mut image = Image::new(Arc::clone(&self.local));
         image.cluster = snapshot.cluster;
@@ -64,7 +68,8 @@ impl Image {
             image.admitted.insert(admitted.node, admitted.clone());
         }
         image.next_node = image.next_node.max(snapshot.next_node);
-        (image.changes, image.members_epoch) = (snapshot.changes, snapshot.members_epoch);
+        image.changes = snapshot.changes;
+        image.members_epoch = snapshot.members_epoch;
         image.members_most = snapshot.members_most;
         image.brokers = snapshot.brokers.clone();
         image.broker = snapshot.broker.clone();
@@ -76,6 +81,8 @@ impl Image {
             .clone_from(&snapshot.cluster_settings);
         image.settings = BrokerSettings::resolve(&image.layers());
         image.features = snapshot.features.clone();
+        // Topics come after the nodes and the broker configs, from which their load and their
+        // settings are derived.
         for topic in &snapshot.topics {
             image.insert(topic);
         }
