@@ -157,7 +157,7 @@ impl<'a> Layout<'a> {
         let others = self.takers().filter(|node| !beside.contains(&node.id));
         let ranked = others.map(|node| {
             let fill = self.fill_with(partition, node.id);
-            let fit = Fit::new(self.image, self.observed, (node.id, fill), beside);
+            let fit = Fit::new(self.image, self.observed, node.id, fill, beside);
             let tasks = self.load.at(node.id, partition.group);
             let leads = match role {
                 Role::PreferredLeader => tasks.leads,
