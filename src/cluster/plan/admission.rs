@@ -1,4 +1,4 @@
-//! A node that has no cluster yet may join this one.
+//! Plans the admission of a blank node to the cluster.
 
 use corelog_base::{Member, NodeId};
 
@@ -6,71 +6,79 @@ use super::cluster::check_level;
 use crate::record::{Admitted, NodeState, Record};
 use crate::{Error, Image, Kind, LEVEL_OF_SAFETY_RULES};
 
-/// Of a cluster. A group's entries can't name many more, and the metadata's group has all nodes.
+/// The most nodes that a cluster may have. Every node is a member of the metadata's Raft group,
+/// whose configuration can't list many more.
 const MEMBERS_MAX: usize = 100;
 
-/// A node that wants to join.
+/// The request of a blank node to join the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Admission {
-    /// Where other nodes reach it: `HOST:PORT`.
+pub struct Admission/*>AdmissionRequest*/ {
+    /// The `HOST:PORT` under which other nodes reach the node.
     pub name: String,
-    /// The random number of its data directory.
+    /// The random number that identifies the node's data directory.
     pub incarnation: u64,
-    /// The id that it wants; None lets the cluster choose.
+    /// The requested node id. With `None`, the cluster chooses one.
     pub node: Option<NodeId>,
 }
 
 /// A node with a replica of the metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MetadataReplica {
+    /// The node's id, and the id of its replica in the metadata's Raft group.
     pub replica: Member,
-    /// Where other nodes reach it: `HOST:PORT`. Empty for an initial member that has not registered yet.
+    /// The `HOST:PORT` under which other nodes reach the node. Empty for an initial member that has
+    /// not registered yet.
     pub name: String,
-    /// 0 for an initial member that has not registered yet.
+    /// The random number that identifies the node's data directory. 0 for an initial member that
+    /// has not registered yet.
     pub incarnation: u64,
 }
 
-/// The records that let a node join: it becomes a learner of the metadata's group. None if it is known already.
-/// Afterwards [`Image::metadata_replicas`] has it.
+/// Returns the records that admit a node as a learner of the metadata's group, or none if its data
+/// directory is already a member.
+///
+/// Once they are applied, [`Image::metadata_replicas`] lists the node.
 ///
 /// # Errors
 /// `InvalidRequest`: an upgrade is not finalized, or the id or the name belongs to another node.
-pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error> {
+pub fn plan_admit(image: &Image, request: &Admission) -> Result<Vec<Record>, Error> {
     check_level(image)?;
-    let refuse = |why: String| Err(Error::new(Kind::InvalidRequest, why));
-    if asked.incarnation == 0 || asked.name.is_empty() || asked.node.is_some_and(|id| id.0 < 0) {
-        return refuse(format!("{asked:?} is no node that could join"));
+    let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
+    if request.incarnation == 0 || request.name.is_empty() || request.node.is_some_and(|id| id.0 < 0) {
+        return refuse(format!("{request:?} is not a valid request to join"));
     }
     let members = image.metadata_replicas();
     if members
         .iter()
-        .any(|member| member.incarnation == asked.incarnation)
+        .any(|member| member.incarnation == request.incarnation)
     {
         return Ok(Vec::new());
     }
-    // Its data directory was emptied before it had registered: nobody needs the earlier one.
-    let mut waiting = image.admitted();
-    let before = waiting.find(|admitted| admitted.name == asked.name);
-    let before = before.map(|admitted| admitted.node);
-    let is_before = |node: NodeId| Some(node) == before;
-    let mut others = members.iter().filter(|k| !is_before(k.replica.node));
-    // A node that leaves and has lost its directory doesn't come back: another one gets its name.
+    // An earlier admission under this name has never registered, and its directory was emptied. The
+    // new admission replaces it.
+    let mut unregistered = image.admitted();
+    let superseded = unregistered.find(|admitted| admitted.name == request.name);
+    let superseded = superseded.map(|admitted| admitted.node);
+    let is_superseded = |node: NodeId| Some(node) == superseded;
+    let mut others = members.iter().filter(|m| !is_superseded(m.replica.node));
+    // A leaving node that has lost its directory never returns, so a new node may take its name.
     let stays = |member: &&MetadataReplica| {
         let node = image.node(member.replica.node);
         node.is_none_or(|node| node.state != NodeState::Leaving)
     };
-    let mut same = others.clone().filter(|member| member.name == asked.name);
-    if let Some(other) = same.find(stays) {
+    let mut same_name = others.clone().filter(|member| member.name == request.name);
+    if let Some(other) = same_name.find(stays) {
         let node = other.replica.node;
-        let name = &asked.name;
+        let name = &request.name;
         return refuse(format!(
             "node {node} of this cluster has the name {name} and another data directory. If that one is lost, \
              `corelog cluster remove {node}` frees the name for a new node"
         ));
     }
-    // Below that level each node deletes by its own file, and a new machine may have any. A replacement is let in, because
-    // nothing can be finalized while a member is away.
-    let is_replacement = members.iter().any(|member| member.name == asked.name);
+    // Below this level, each node deletes records by its own configuration file, and a new
+    // machine's file may have any values. A replacement is still admitted, because the upgrade
+    // can't be finalized while a member is down.
+    let is_replacement = members.iter().any(|member| member.name == request.name);
     if image.level() < LEVEL_OF_SAFETY_RULES && !is_replacement {
         return refuse(format!(
             "the cluster has feature level {}, at which a new node would delete records by its own settings. Upgrade all \
@@ -81,13 +89,13 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
     if others.clone().count() >= MEMBERS_MAX {
         return refuse(format!("a cluster has at most {MEMBERS_MAX} nodes"));
     }
-    let node = asked.node.unwrap_or(image.next_node());
+    let node = request.node.unwrap_or(image.next_node());
     if image.node(node).is_some() || others.any(|member| member.replica.node == node) {
         return refuse(format!("this cluster has a node {node} already"));
     }
-    let mut records: Vec<Record> = before.map(Record::NodeRemoved).into_iter().collect();
+    let mut records: Vec<Record> = superseded.map(Record::NodeRemoved).into_iter().collect();
     let learners = image.learners().iter().copied();
-    let mut learners: Vec<Member> = learners.filter(|l| !is_before(l.node)).collect();
+    let mut learners: Vec<Member> = learners.filter(|l| !is_superseded(l.node)).collect();
     learners.push(Member {
         node,
         id: image.next_replica(),
@@ -95,14 +103,14 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
     records.push(Record::Learners(learners));
     records.push(Record::Admitted(Admitted {
         node,
-        name: asked.name.clone(),
-        incarnation: asked.incarnation,
+        name: request.name.clone(),
+        incarnation: request.incarnation,
     }));
     Ok(records)
 }
 
 impl Image {
-    /// All nodes with a replica of the metadata, the voters first.
+    /// Returns all nodes with a replica of the metadata, the voters first.
     pub fn metadata_replicas(&self) -> Vec<MetadataReplica> {
         let member = |replica: &Member| {
             let node = self.node(replica.node);
@@ -119,8 +127,8 @@ impl Image {
                 incarnation,
             }
         };
-        let all = self.voters().iter().chain(self.learners());
-        all.map(member).collect()
+        let replicas = self.voters().iter().chain(self.learners());
+        replicas.map(member).collect()
     }
 }
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::testing::{apply, cluster, node, voter};
 use crate::{Node, Observed, plan_level, plan_node_state, plan_register_node};
 
-fn asks(name: &str, incarnation: u64) -> Admission {
+fn asks/*>join_request*/(name: &str, incarnation: u64) -> Admission {
     Admission {
         name: name.into(),
         incarnation,
@@ -10,33 +10,33 @@ fn asks(name: &str, incarnation: u64) -> Admission {
     }
 }
 
-/// The node's id and that of its replica.
-fn admit(image: &mut Image, asked: &Admission) -> (i32, u64) {
-    let records = plan_admit(image, asked).unwrap();
+/// Admits the node, and returns its node id and replica id.
+fn admit(image: &mut Image, request: &Admission) -> (i32, u64) {
+    let records = plan_admit(image, request).unwrap();
     let _ = apply(image, &records);
-    let keepers = image.metadata_replicas();
-    let mut known = keepers
+    let members = image.metadata_replicas();
+    let mut matching = members
         .iter()
-        .filter(|k| k.incarnation == asked.incarnation);
-    let found = known.next().unwrap();
-    assert!(known.next().is_none() && found.name == asked.name);
-    (found.replica.node.0, found.replica.id)
+        .filter(|k| k.incarnation == request.incarnation);
+    let member = matching.next().unwrap();
+    assert!(matching.next().is_none() && member.name == request.name);
+    (member.replica.node.0, member.replica.id)
 }
 
 #[track_caller]
-fn refused(image: &Image, asked: &Admission, says: &str) {
-    let why = plan_admit(image, asked).unwrap_err().message;
-    assert!(why.contains(says), "{why}");
+fn refused/*>assert_refused*/(image: &Image, request: &Admission, fragment: &str) {
+    let message = plan_admit(image, request).unwrap_err().message;
+    assert!(message.contains(fragment), "{message}");
 }
 
 #[test]
-fn a_node_that_asks_again_gets_the_same_answer() {
+fn a_node_that_asks_again_gets_the_same_answer/*>a_repeated_request_gets_the_same_ids*/() {
     let mut image = cluster(3);
     let replica = image.next_replica();
     let first = admit(&mut image, &asks("d:9292", 77));
     assert_eq!(first, (3, replica));
     assert_eq!(plan_admit(&image, &asks("d:9292", 77)), Ok(Vec::new()));
-    // And after it has registered.
+    // The ids also stay after the node has registered.
     let registered = Node {
         peers: Some(crate::Endpoint {
             host: "d".into(),
@@ -50,7 +50,7 @@ fn a_node_that_asks_again_gets_the_same_answer() {
     assert_eq!(image.admitted().count(), 0);
     assert_eq!(admit(&mut image, &asks("d:9292", 77)), first);
     refused(&image, &asks("d:9292", 78), "another data directory");
-    // Another node's directory, whose random number looks like a later one of the same node.
+    // Another node is admitted although its random incarnation looks like a successor of the first.
     let other = asks("e:9292", corelog_base::successor(77, 1));
     assert_eq!(admit(&mut image, &other), (4, replica + 1));
 }
@@ -61,14 +61,14 @@ fn a_directory_that_was_emptied_before_it_registered_is_forgotten() {
     let (_, replica) = admit(&mut image, &asks("d:9292", 77));
     assert_eq!(admit(&mut image, &asks("d:9292", 78)), (4, replica + 1));
     assert_eq!(image.learners().len(), 1);
-    // Also where the node wants its id back.
+    // The same holds if the node requests its earlier id.
     let mut again = asks("d:9292", 79);
     again.node = Some(NodeId(4));
     assert_eq!(admit(&mut image, &again), (4, replica + 2));
     assert_eq!((image.learners().len(), image.admitted().count()), (1, 1));
 }
 
-/// It may never be there again to hand its name over.
+/// The leaving node may never return to release its name.
 #[test]
 fn a_node_that_leaves_gives_its_name_to_a_new_one() {
     let mut image = cluster(3);
@@ -94,19 +94,19 @@ fn a_node_that_leaves_gives_its_name_to_a_new_one() {
 #[test]
 fn an_id_belongs_to_one_node() {
     let mut image = cluster(3);
-    let wants = |node| Admission {
+    let with_id = |node| Admission {
         node: Some(NodeId(node)),
         ..asks("d:9292", 77)
     };
-    refused(&image, &wants(2), "has a node 2 already");
-    refused(&image, &wants(-1), "no node that could join");
-    assert_eq!(admit(&mut image, &wants(9)).0, 9);
+    refused(&image, &with_id(2), "has a node 2 already");
+    refused(&image, &with_id(-1), "not a valid request to join");
+    assert_eq!(admit(&mut image, &with_id(9)).0, 9);
     assert_eq!(admit(&mut image, &asks("e:9292", 78)).0, 10);
     let _ = image.apply(&Record::NodeRemoved(NodeId(9)));
     assert_eq!(admit(&mut image, &asks("f:9292", 79)).0, 11);
 }
 
-/// The metadata's group would refuse them, on every node.
+/// The metadata's group would refuse the configuration on every node.
 #[test]
 fn there_are_never_more_nodes_than_a_group_may_have() {
     let mut image = cluster(1);
@@ -114,7 +114,7 @@ fn there_are_never_more_nodes_than_a_group_may_have() {
         admit(&mut image, &asks(&format!("n{n}:9292"), n));
     }
     refused(&image, &asks("d:9292", 777), "at most 100 nodes");
-    // One that has emptied its directory takes its own place.
+    // A node that has emptied its directory replaces its own admission.
     admit(&mut image, &asks("n7:9292", 777));
 }
 
@@ -143,7 +143,7 @@ fn every_node_must_know_that_members_change() {
     let _ = apply(&mut image, &raised);
     assert_eq!((plan_level(&image), image.level()), (Vec::new(), 3));
     refused(&image, &asks("d:9292", 77), "cluster upgrade finalize");
-    // A lost disk is replaced all the same.
+    // A node with a lost disk can still be replaced.
     let lost = Node {
         peers: "d:9292".parse().ok(),
         state: NodeState::Leaving,
@@ -151,11 +151,11 @@ fn every_node_must_know_that_members_change() {
     };
     let _ = apply(&mut image, &[Record::Node(lost)]);
     admit(&mut image, &asks("d:9292", 77));
-    let why = plan_register_node(&image, &old).unwrap_err().message;
-    assert!(why.contains("start a newer one"), "{why}");
+    let message = plan_register_node(&image, &old).unwrap_err().message;
+    assert!(message.contains("start a newer one"), "{message}");
 }
 
-/// Its machine has died before it had started.
+/// The node's machine has died between its admission and its registration.
 #[test]
 fn a_node_that_never_came_can_be_removed() {
     let mut image = cluster(3);
@@ -168,7 +168,7 @@ fn a_node_that_never_came_can_be_removed() {
         image
             .metadata_replicas()
             .iter()
-            .all(|keeper| keeper.replica.node != NodeId(node))
+            .all(|member| member.replica.node != NodeId(node))
     );
     let (next, _) = admit(&mut image, &asks("d:9292", 78));
     assert_eq!(next, node + 1, "no id is used twice");

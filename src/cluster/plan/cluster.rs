@@ -1,4 +1,5 @@
-//! The cluster itself: its id, its nodes, blocks of producer ids.
+//! Plans changes of the cluster itself: its id, its feature level, the registration of nodes, and
+//! blocks of producer ids.
 
 use std::ops::Range;
 
@@ -9,17 +10,19 @@ use crate::Observed;
 use crate::record::{LEVEL, LEVEL_FEATURE, LEVEL_OF_MOVES, LEVELS, Node, Record};
 use crate::{ClusterId, Error, Image, Kind};
 
-/// How many producer ids one record hands out.
-pub const PRODUCER_IDS_A_BLOCK: i64 = 1000;
+/// The number of producer ids that one metadata record allocates.
+pub const PRODUCER_IDS_A_BLOCK/*>PRODUCER_IDS_PER_BLOCK*/: i64 = 1000;
 
-/// The first records of a cluster, as far as it does not have them. `voters` decide about its metadata.
-/// A cluster that an earlier version made gets what that one did not know.
+/// Returns the initial records that the metadata still lacks: the cluster id, the lowest feature
+/// level, and the controller quorum `voters`.
+///
+/// This also completes the metadata that an earlier release has created.
 pub fn plan_bootstrap(image: &Image, id: ClusterId, voters: &[Member]) -> Vec<Record> {
     let mut records = Vec::new();
     if image.cluster_id().is_none() {
         records.push(Record::Cluster(id));
     }
-    // Below this level a cluster has one node. So nobody is left behind.
+    // Below this level a cluster has only one node, so no other node can be too old for it.
     if image.level() < *LEVELS.start() {
         records.push(level(*LEVELS.start()));
     }
@@ -29,69 +32,72 @@ pub fn plan_bootstrap(image: &Image, id: ClusterId, voters: &[Member]) -> Vec<Re
     records
 }
 
-fn level(level: u16) -> Record {
+fn level/*>feature_level_record*/(level: u16) -> Record {
     Record::Feature {
         name: LEVEL_FEATURE.into(),
         level,
     }
 }
 
-/// The record that raises the cluster to a higher level by itself, if there is one. A node that has not registered may
-/// know the lowest only.
+/// Returns the record that raises the feature level without an operator, if one is due.
 ///
-/// A new cluster gets the highest level that all know. Others get no further than the first level that somebody has to
-/// finalize: until then, each node may go back to the version that it had before.
-pub fn plan_level(image: &Image) -> Vec<Record> {
+/// A new cluster gets the highest level that all nodes support. An existing one stops before the
+/// levels that an operator must finalize, so its nodes can still be downgraded.
+pub fn plan_level/*>plan_automatic_upgrade*/(image: &Image) -> Vec<Record> {
+    // A voter that has not registered may support only the lowest level.
     let mut voters = image.voters().iter();
     if voters.any(|voter| image.node(voter.node).is_none()) {
         return Vec::new();
     }
-    let by_itself = if image.level() <= *LEVELS.start() {
+    let automatic_max = if image.level() <= *LEVELS.start() {
         LEVEL
     } else {
         LEVEL_OF_MOVES
     };
-    let known = image.nodes().map(|node| *node.versions.end()).min();
-    let reached = known.map_or(0, |known| known.min(by_itself));
-    if reached > image.level() {
-        vec![level(reached)]
+    let supported = image.nodes().map(|node| *node.versions.end()).min();
+    let target = supported.map_or(0, |supported| supported.min(automatic_max));
+    if target > image.level() {
+        vec![level(target)]
     } else {
         Vec::new()
     }
 }
 
-/// The record that raises the cluster to a level, or none if it is there. From then on, no node may go back to a version
-/// that doesn't know this level.
+/// Returns the record that raises the feature level to `target`, or none if the cluster has that
+/// level.
+///
+/// Afterwards no node can be downgraded to a release that doesn't support it.
 ///
 /// # Errors
-/// `InvalidRequest`: what has to be done before.
-pub fn plan_finalize(
+/// `InvalidRequest` if the level is too low or unknown, or a node is too old, unregistered or
+/// unreachable.
+pub fn plan_finalize/*>plan_finalize_upgrade*/(
     image: &Image,
     observed: &Observed,
-    wanted: u16,
+    target: u16,
 ) -> Result<Vec<Record>, Error> {
-    let refuse = |why: String| Err(Error::new(Kind::InvalidRequest, why));
-    let reached = image.level();
-    if wanted < reached {
+    let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
+    let current = image.level();
+    if target < current {
         return refuse(format!(
-            "the cluster has reached feature level {reached}, which cannot be lowered"
+            "the cluster has reached feature level {current}, which cannot be lowered"
         ));
     }
-    if wanted > LEVEL {
+    if target > LEVEL {
         return refuse(format!(
-            "no version of corelog here knows feature level {wanted}: the highest is {LEVEL}"
+            "this version of corelog doesn't support feature level {target}: the highest is {LEVEL}"
         ));
     }
-    let old = image.nodes().filter(|node| *node.versions.end() < wanted);
-    let old: Vec<String> = old.map(|node| node.id.to_string()).collect();
-    if !old.is_empty() {
+    let outdated = image.nodes().filter(|node| *node.versions.end() < target);
+    let outdated: Vec<String> = outdated.map(|node| node.id.to_string()).collect();
+    if !outdated.is_empty() {
         return refuse(format!(
-            "these nodes run an older version of corelog, which doesn't know feature level {wanted}: {}. Start the newer \
+            "these nodes run an older version of corelog, which doesn't know feature level {target}: {}. Start the newer \
              version there first",
-            old.join(", ")
+            outdated.join(", ")
         ));
     }
-    if wanted == reached {
+    if target == current {
         return Ok(Vec::new());
     }
     for node in image
@@ -104,7 +110,8 @@ pub fn plan_finalize(
                 "node {node} has not started yet, and may run an older version"
             ));
         }
-        // Its process would end at the record of this level, and at each start again.
+        // If the node returned with an older release, it would exit at this record, and again at
+        // each start.
         if observed.unreachable.contains(&node) {
             return refuse(format!(
                 "node {node} can't be reached, and may come back with an older version: start it, or remove it from \
@@ -112,52 +119,54 @@ pub fn plan_finalize(
             ));
         }
     }
-    Ok(vec![level(wanted)])
+    Ok(vec![level(target)])
 }
 
-/// Nodes join and leave, and partitions move, only where every node knows of it.
+/// Checks that the feature level allows nodes to join and leave, and partitions to move.
 ///
 /// # Errors
-/// `InvalidRequest`: a sentence that names the node with the old version.
-pub(super) fn check_level(image: &Image) -> Result<(), Error> {
+/// `InvalidRequest`, naming the node with the older release.
+pub(super) fn check_level/*>check_moves_supported*/(image: &Image) -> Result<(), Error> {
     if image.level() >= LEVEL_OF_MOVES {
         return Ok(());
     }
     let is_old = |node: &&Node| *node.versions.end() < LEVEL_OF_MOVES;
-    let known = image.nodes().find(is_old).map(|node| node.id);
+    let outdated = image.nodes().find(is_old).map(|node| node.id);
     let mut voters = image.voters().iter().map(|voter| voter.node);
-    let missing = voters.find(|node| image.node(*node).is_none());
-    let why = match (known, missing) {
+    let unregistered = voters.find(|node| image.node(*node).is_none());
+    let message = match (outdated, unregistered) {
         (Some(node), _) => format!(
-            "node {node} runs an older version of corelog, which doesn't know that members can change: \
+            "node {node} runs an older version of corelog, which doesn't support changes of the members: \
              start the newer version there"
         ),
         (None, Some(node)) => {
             format!("node {node} has not started yet, and may run an older version")
         }
-        (None, None) => "the cluster has just got its last node of this version: try again".into(),
+        (None, None) => "the last node has only just been upgraded: try again".into(),
     };
-    Err(Error::new(Kind::InvalidRequest, why))
+    Err(Error::new(Kind::InvalidRequest, message))
 }
 
-/// The record that registers a node, or none if it is known just so.
+/// Returns the records that register a starting node, or none if its registration is unchanged.
 ///
 /// # Errors
-/// `InvalidRequest`: a negative id, no core, an address without host or port, or a data directory that is
-/// neither the one under which this id is known nor one that took its place; a version that is too old.
+/// `InvalidRequest` if:
+/// - the id is negative, or the node has no core, host or port;
+/// - the node's release is too old, or the node was not admitted;
+/// - the data directory is neither the registered one nor a successor of it.
 pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Error> {
-    let refuse = |why: String| Err(Error::new(Kind::InvalidRequest, why));
+    let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
     if node.id.0 < 0 || node.cores == 0 || node.host.is_empty() || node.port == 0 {
-        return refuse(format!("{node:?} is no node that clients could reach"));
+        return refuse(format!("{node:?} is not a node that clients can reach"));
     }
-    let known = image.node(node.id);
-    // A node that starts doesn't know that it is being drained.
-    let state = known.map_or(node.state, |known| known.state);
+    let registered = image.node(node.id);
+    // Keep the registered state, because a starting node is unaware that it is being drained.
+    let state = registered.map_or(node.state, |registered| registered.state);
     let node = Node {
         state,
         ..node.clone()
     };
-    if known == Some(&node) {
+    if registered == Some(&node) {
         return Ok(Vec::new());
     }
     if *node.versions.end() < image.level() {
@@ -167,23 +176,23 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
             image.level()
         ));
     }
-    // From this level on, nobody takes part that was not let in.
+    // From the level of moves on, only admitted nodes may register.
     let is_member = image
         .metadata_replicas()
         .iter()
-        .any(|k| k.replica.node == node.id);
-    if known.is_none() && !is_member && image.level() >= LEVEL_OF_MOVES {
+        .any(|member| member.replica.node == node.id);
+    if registered.is_none() && !is_member && image.level() >= LEVEL_OF_MOVES {
         return refuse(format!(
-            "node {} is no member of this cluster, or has left it: start it with an empty data directory",
+            "node {} is not a member of this cluster, or has left it: start it with an empty data directory",
             node.id
         ));
     }
-    let is_other = |known: &Node| {
-        let before = known.incarnation;
-        let now = node.incarnation;
-        before != 0 && before != now && !succeeds(now, before)
+    let has_other_dir = |registered: &Node| {
+        let old = registered.incarnation;
+        let new = node.incarnation;
+        old != 0 && old != new && !succeeds(new, old)
     };
-    if known.is_some_and(is_other) {
+    if registered.is_some_and(has_other_dir) {
         return refuse(format!(
             "node {} of this cluster has another data directory: start the node from that one",
             node.id
@@ -194,7 +203,7 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
     Ok(records)
 }
 
-/// A block of producer ids that nobody else has, and the record that makes it so.
+/// Returns the next unused block of producer ids, and the record that allocates it.
 ///
 /// # Panics
 /// If all 2^63 ids are gone.
@@ -206,21 +215,22 @@ pub fn plan_producer_ids(image: &Image) -> (Range<i64>, Vec<Record>) {
     (first..next, vec![Record::ProducerIds { next }])
 }
 
-/// Refuses `what`, a plural, below this level.
-pub(super) fn require_level(image: &Image, level: u16, what: &str) -> Result<(), Error> {
+/// Fails with `LevelTooLow` if the cluster is below this feature level. `feature` is a plural noun
+/// phrase for the message.
+pub(super) fn require_level/*>require_feature_level*/(image: &Image, level: u16, feature: &str) -> Result<(), Error> {
     if image.level() >= level {
         return Ok(());
     }
     if image.is_forming() {
-        let why = format!("the cluster is new, and has {what} once all its nodes have started");
-        return Err(Error::new(Kind::LevelTooLow, why));
+        let message = format!("the cluster is new, and has {feature} once all its nodes have started");
+        return Err(Error::new(Kind::LevelTooLow, message));
     }
-    let why = format!(
-        "{what} need feature level {level}, and the cluster has feature level {}: start \
+    let message = format!(
+        "{feature} need feature level {level}, and the cluster has feature level {}: start \
          this version of corelog on all nodes, then run `corelog cluster upgrade finalize`",
         image.level()
     );
-    Err(Error::new(Kind::LevelTooLow, why))
+    Err(Error::new(Kind::LevelTooLow, message))
 }
 
 #[cfg(test)]

@@ -4,18 +4,18 @@ use super::*;
 use crate::testing::{apply, node, voter};
 
 #[track_caller]
-fn refused(plan: Result<Vec<Record>, Error>, says: &str) {
+fn refused/*>assert_refused*/(plan: Result<Vec<Record>, Error>, fragment: &str) {
     let error = plan.unwrap_err();
     assert_eq!(error.kind, Kind::InvalidRequest, "{error}");
-    assert!(error.message.contains(says), "{error}");
+    assert!(error.message.contains(fragment), "{error}");
 }
 
-/// While all nodes are heard.
-fn finalize(image: &Image, wanted: u16) -> Result<Vec<Record>, Error> {
-    plan_finalize(image, &Observed::default(), wanted)
+/// Finalizes the upgrade while all nodes are reachable.
+fn finalize(image: &Image, level: u16) -> Result<Vec<Record>, Error> {
+    plan_finalize(image, &Observed::default(), level)
 }
 
-/// A cluster of two nodes that know levels up to 3, at that level.
+/// Returns a cluster at feature level 3, with two nodes that support no higher one.
 fn at_level_3() -> Image {
     let mut image = Image::default();
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(0), voter(1)]);
@@ -29,7 +29,7 @@ fn at_level_3() -> Image {
     image
 }
 
-fn knowing(n: i32, level: u16) -> Node {
+fn knowing/*>node_supporting*/(n: i32, level: u16) -> Node {
     Node {
         versions: 2..=level,
         ..node(n)
@@ -46,7 +46,7 @@ fn a_cluster_with_new_versions_stays_at_its_level_until_that_is_finalized() {
         let _ = apply(&mut image, &records);
         assert_eq!(plan_level(&image), []);
     }
-    // One goes back, and forth again.
+    // One node is downgraded, and upgraded again.
     for level in [3, 4] {
         let records = plan_register_node(&image, &knowing(1, level)).unwrap();
         let _ = apply(&mut image, &records);
@@ -80,7 +80,7 @@ fn new_clusters_have_the_highest_level_by_themselves() {
 }
 
 #[test]
-fn a_node_that_is_alone_may_go_back_too() {
+fn a_node_that_is_alone_may_go_back_too/*>a_single_node_can_be_downgraded_too*/() {
     let mut image = Image::default();
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(0)]);
     let _ = apply(&mut image, &records);
@@ -95,7 +95,7 @@ fn a_node_that_is_alone_may_go_back_too() {
     assert_eq!(image.level(), 4);
 }
 
-/// It may come back with any version.
+/// The node may return with any release.
 #[test]
 fn no_level_is_finalized_while_a_node_is_away() {
     let mut image = at_level_3();

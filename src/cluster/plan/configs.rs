@@ -1,4 +1,5 @@
-//! Configurations of topics and brokers change.
+//! Plans changes to the configurations of topics, brokers and groups (AlterConfigs and
+//! IncrementalAlterConfigs).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,22 +16,23 @@ use crate::record::{
 };
 use crate::{Durability, Error, Image, Kind, broker_definitions, topic_definitions};
 
-/// What configurations belong to.
+/// The topic, broker or group that a configuration belongs to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConfigResource {
-    /// By name.
+    /// A topic, by name.
     Topic(String),
-    /// All brokers: Kafka's BROKER with an empty name.
+    /// The defaults for all brokers: Kafka's resource BROKER with an empty name.
     Brokers,
     Broker(NodeId),
-    /// A group of consumers, by its id. It need not exist.
+    /// A consumer group, by id. The group need not exist.
     Group(String),
 }
 
+/// The way in which a [`ConfigChange`] alters a value, as in IncrementalAlterConfigs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigOperation {
     Set,
-    /// Back to what the layer below says.
+    /// Removes the value, so that the inherited or default one applies.
     Delete,
     /// Adds elements to a list.
     Append,
@@ -38,16 +40,17 @@ pub enum ConfigOperation {
     Subtract,
 }
 
+/// A requested change of one configuration key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigChange {
     pub name: String,
     pub operation: ConfigOperation,
-    /// As sent; None is refused but by `Delete`.
+    /// The value as the client sent it. Only `Delete` accepts `None`.
     pub value: Option<String>,
 }
 
 impl ConfigChange {
-    /// The topic that this change names for a share group's dead letters.
+    /// Returns the topic that this change sets as a share group's dead-letter topic, if any.
     pub fn dead_letter_topic(&self) -> Option<&str> {
         let is_set =
             self.name == crate::DEAD_LETTER_TOPIC && self.operation != ConfigOperation::Delete;
@@ -55,8 +58,8 @@ impl ConfigChange {
     }
 }
 
-/// A legal topic configuration and its value in normal form.
-pub(super) fn topic_config(
+/// Validates one topic configuration, and returns its definition and its normalized value.
+pub(super) fn topic_config/*>parse_topic_config*/(
     name: &str,
     value: Option<&str>,
 ) -> Result<(&'static Definition, String), Error> {
@@ -67,39 +70,44 @@ pub(super) fn topic_config(
     Ok((definition, parse(definition, value)?))
 }
 
-fn unknown(whose: &str, name: &str, known: impl Iterator<Item = &'static str>) -> Error {
+/// Returns the error for an unknown key, which suggests the most similar `known` key.
+fn unknown/*>unknown_config_error*/(resource_kind: &str, name: &str, known: impl Iterator<Item = &'static str>) -> Error {
     let hint = match nearest(name, known) {
-        Some(known) => format!(": did you mean {known}?"),
+        Some(similar) => format!(": did you mean {similar}?"),
         None => String::new(),
     };
-    let why = format!("there is no {whose} configuration {name}{hint}");
-    Error::new(Kind::InvalidConfig, why)
+    let message = format!("there is no {resource_kind} configuration {name}{hint}");
+    Error::new(Kind::InvalidConfig, message)
 }
 
-fn parse(definition: &Definition, value: Option<&str>) -> Result<String, Error> {
+/// Validates a requested value, and returns it in normalized form.
+fn parse/*>parse_config_value*/(definition: &Definition, value: Option<&str>) -> Result<String, Error> {
     let Some(value) = value else {
-        let why = format!("configuration {} has no value", definition.name);
-        return Err(Error::new(Kind::InvalidConfig, why));
+        let message = format!("configuration {} has no value", definition.name);
+        return Err(Error::new(Kind::InvalidConfig, message));
     };
-    // Only requests are refused: files and stored values keep the meaning that they had.
+    // An ambiguous unit is refused only in requests. Files and stored values keep their meaning.
     let unit = Unit::of_setting(definition.name);
-    if let Some(both) = unit.and_then(|unit| unit.ambiguity(value)) {
-        let why = format!("invalid value {value:?} for {}: it {both}", definition.name);
-        return Err(Error::new(Kind::InvalidConfig, why));
+    if let Some(ambiguity) = unit.and_then(|unit| unit.ambiguity(value)) {
+        let message = format!("invalid value {value:?} for {}: it {ambiguity}", definition.name);
+        return Err(Error::new(Kind::InvalidConfig, message));
     }
     let parsed = definition.parse(value);
-    parsed.map_err(|why| Error::new(Kind::InvalidConfig, why))
+    parsed.map_err(|message| Error::new(Kind::InvalidConfig, message))
 }
 
-/// What the changes are made on.
-struct Target<'a> {
+/// The resource that a request alters, with its current configuration.
+struct Target/*>ConfigTarget*/<'a> {
     scope: ConfigScope,
-    /// What is set there now.
+    /// The values that are set on the resource itself, without inherited ones.
     current: &'a BTreeMap<String, String>,
 }
 
-/// The record that changes configurations; none if nothing changes. With `replace` the changes,
-/// all `Set`, are all that there is: what is not named goes back to its default, but for `corelog.balance.enable`.
+/// Returns the records that apply a client's `changes` to the configuration of `resource`, or none
+/// if nothing changes.
+///
+/// With `replace`, all changes are `Set` and make up the whole configuration. Every other key
+/// except `corelog.balance.enable` returns to its default.
 ///
 /// # Errors
 /// `UnknownTopic`, `InvalidConfig`, `InvalidRequest`.
@@ -123,24 +131,25 @@ pub(super) fn plan_config_records(
 ) -> Result<Vec<Record>, Error> {
     let empty = BTreeMap::new();
     let target = target(image, resource, &empty)?;
-    let mut wanted = target.current.clone();
+    let mut desired = target.current.clone();
     if replace {
-        // Kafka's tools don't know this one. Without it, partitions would leave the nodes that somebody has named.
-        wanted.retain(|name, _| name == BALANCE);
+        // Kafka's tools don't send this key. Dropping it would let partitions leave the nodes to
+        // which they were assigned.
+        desired.retain(|name, _| name == BALANCE);
     }
     let mut seen = BTreeSet::new();
     for change in changes {
         if !seen.insert(change.name.as_str()) {
-            let why = format!("configuration {} is changed twice", change.name);
-            return Err(Error::new(Kind::InvalidRequest, why));
+            let message = format!("configuration {} is changed twice", change.name);
+            return Err(Error::new(Kind::InvalidRequest, message));
         }
         if is_gone_already(&target, change) {
             continue;
         }
         let definition = definition(&target, change)?;
         match operate(image, &target, definition, change)? {
-            Some(value) => wanted.insert(definition.name.to_string(), value),
-            None => wanted.remove(definition.name),
+            Some(value) => desired.insert(definition.name.to_string(), value),
+            None => desired.remove(definition.name),
         };
     }
     if let ConfigResource::Topic(name) = resource
@@ -148,21 +157,21 @@ pub(super) fn plan_config_records(
             .topic_named(name)
             .is_some_and(|topic| topic.mirror().is_some())
     {
-        keep_on_disk(name, &mut wanted)?;
+        keep_on_disk(name, &mut desired)?;
     }
-    let contradictions = contradictions(image, &target, &wanted);
-    let mut beside = Vec::new();
+    let contradictions = contradictions(image, &target, &desired);
+    let mut side_records = Vec::new();
     if let ConfigScope::Topic(id) = target.scope
         && let Some(topic) = image.topic(id)
     {
-        beside.extend(unpin(topic, changes, replace));
-        // A request that replaces all settings also repeats those that nobody has chosen.
-        let named = if replace { &[] } else { changes };
-        beside.extend(note_chosen_settings(topic, &wanted, named));
+        side_records.extend(unpin(topic, changes, replace));
+        // A request that replaces all settings also repeats values that the user has not chosen.
+        let explicit = if replace { &[] } else { changes };
+        side_records.extend(note_chosen_settings(topic, &desired, explicit));
     }
-    let changes = difference(target.current, wanted);
+    let changes = difference(target.current, desired);
     if changes.is_empty() {
-        return Ok(beside);
+        return Ok(side_records);
     }
     refuse(contradictions, &changes)?;
     for (name, value) in &changes {
@@ -172,40 +181,44 @@ pub(super) fn plan_config_records(
         scope: target.scope,
         changes,
     });
-    Ok([changed].into_iter().chain(beside).collect())
+    Ok([changed].into_iter().chain(side_records).collect())
 }
 
-/// A partition's role stands in its log, so that log must lose nothing. The topic never inherits its durability.
-pub(super) fn keep_on_disk(
+/// Sets `durability=disk` in the `configs` of a topic that takes part in mirroring, and refuses any
+/// other value.
+///
+/// A partition's mirror role is stored in its log, so that log must lose nothing. The topic never
+/// inherits its durability.
+pub(super) fn keep_on_disk/*>require_disk_durability*/(
     topic: &str,
     configs: &mut BTreeMap<String, String>,
 ) -> Result<(), Error> {
     let disk = Durability::Disk.name();
-    let own = configs.entry("durability".to_owned());
-    let own = own.or_insert_with(|| disk.to_owned()).as_str();
-    if own == disk {
+    let durability = configs.entry("durability".to_owned());
+    let durability = durability.or_insert_with(|| disk.to_owned()).as_str();
+    if durability == disk {
         return Ok(());
     }
-    let why = format!(
-        "a topic that takes part in mirroring needs durability={disk}, so topic {topic} can't have {own}"
+    let message = format!(
+        "a topic that takes part in mirroring needs durability={disk}, so topic {topic} can't have {durability}"
     );
-    Err(Error::new(Kind::InvalidConfig, why))
+    Err(Error::new(Kind::InvalidConfig, message))
 }
 
-/// The rules of a value that depend on where it is set, or on the cluster.
-fn check_use(image: &Image, scope: &ConfigScope, name: &str, value: &str) -> Result<(), Error> {
-    let (kind, why) = match name {
+/// Checks the rules for a value that depend on its scope or on the cluster's feature level.
+fn check_use/*>check_value_in_context*/(image: &Image, scope: &ConfigScope, name: &str, value: &str) -> Result<(), Error> {
+    let (kind, message) = match name {
         _ if value.is_empty() => return Ok(()),
-        // A node of an older version would pass over these values.
+        // A node with an older release would ignore these values.
         DEAD_LETTER_TOPIC | CORDONED if image.level() < LEVEL_OF_SAFETY_RULES => {
-            let why =
+            let message =
                 format!("needs feature level {LEVEL_OF_SAFETY_RULES}: finalize the upgrade first");
-            (Kind::InvalidConfig, why)
+            (Kind::InvalidConfig, message)
         }
         "mirror.hold.ms" if image.level() < LEVEL_OF_MIRROR_FACTS => {
-            let why =
+            let message =
                 format!("needs feature level {LEVEL_OF_MIRROR_FACTS}: finalize the upgrade first");
-            (Kind::InvalidConfig, why)
+            (Kind::InvalidConfig, message)
         }
         DEAD_LETTER_TOPIC if value.starts_with("__") => {
             (Kind::InvalidConfig, "must not start with __".into())
@@ -220,47 +233,50 @@ fn check_use(image: &Image, scope: &ConfigScope, name: &str, value: &str) -> Res
         ),
         _ => return Ok(()),
     };
-    Err(Error::new(kind, format!("{name} {why}")))
+    Err(Error::new(kind, format!("{name} {message}")))
 }
 
-/// What would contradict itself if all of this were set.
-fn contradictions(
+/// Returns the pairs of settings that would conflict if `target` had the `desired` values.
+fn contradictions/*>find_contradictions*/(
     image: &Image,
     target: &Target<'_>,
-    wanted: &BTreeMap<String, String>,
+    desired: &BTreeMap<String, String>,
 ) -> Vec<Contradiction> {
     let layers = image.layers();
     match target.scope {
-        ConfigScope::Topic(_) => layers.topic_contradictions(wanted),
-        ConfigScope::Group(_) => layers.group_contradictions(wanted),
+        ConfigScope::Topic(_) => layers.topic_contradictions(desired),
+        ConfigScope::Group(_) => layers.group_contradictions(desired),
         ConfigScope::Brokers => Layers {
             broker: None,
-            brokers: Some(wanted),
+            brokers: Some(desired),
             ..layers
         }
         .broker_contradictions(),
         ConfigScope::Broker(_) => Layers {
-            broker: Some(wanted),
+            broker: Some(desired),
             ..layers
         }
         .broker_contradictions(),
     }
 }
 
-/// A contradiction is refused where a part of it changes: what stood there before must not hinder
-/// other changes.
-pub(super) fn refuse<T>(
+/// Fails if a contradiction involves one of the changed keys. An existing contradiction must not
+/// block unrelated changes.
+pub(super) fn refuse/*>check_contradictions*/<T>(
     contradictions: Vec<Contradiction>,
     changes: &BTreeMap<String, T>,
 ) -> Result<(), Error> {
-    let mut found = contradictions.into_iter();
-    let found = found.find(|(pair, _)| changes.keys().any(|name| pair.has(name)));
-    found.map_or(Ok(()), |(_, why)| Err(Error::new(Kind::InvalidConfig, why)))
+    let affected = contradictions
+        .into_iter()
+        .find(|(pair, _)| changes.keys().any(|name| pair.has(name)));
+    affected.map_or(Ok(()), |(_, message)| Err(Error::new(Kind::InvalidConfig, message)))
 }
 
-/// Tools remove what they know, whether it is there or not: throttles of moving replicas, or settings that
-/// another cluster has. What nobody knows here is not set, and stays so.
-fn is_gone_already(target: &Target<'_>, change: &ConfigChange) -> bool {
+/// Returns whether `change` deletes a key that corelog doesn't have, which is then ignored.
+///
+/// Tools delete keys whether or not they are set, such as reassignment throttles or the settings of
+/// another cluster.
+fn is_gone_already/*>deletes_unknown_key*/(target: &Target<'_>, change: &ConfigChange) -> bool {
     let name = change.name.as_str();
     let is_known = match target.scope {
         ConfigScope::Topic(_) => find_topic_definition(name).is_some(),
@@ -270,21 +286,24 @@ fn is_gone_already(target: &Target<'_>, change: &ConfigChange) -> bool {
     change.operation == ConfigOperation::Delete && !is_known
 }
 
-fn difference(
+/// Returns the changes that turn `current` into `desired`. A removed key has the value `None`.
+fn difference/*>diff_configs*/(
     current: &BTreeMap<String, String>,
-    wanted: BTreeMap<String, String>,
+    desired: BTreeMap<String, String>,
 ) -> BTreeMap<String, Option<String>> {
-    let gone = current.keys().filter(|name| !wanted.contains_key(*name));
+    let removed = current.keys().filter(|name| !desired.contains_key(*name));
     let mut changes: BTreeMap<String, Option<String>> =
-        gone.map(|name| (name.clone(), None)).collect_tree();
-    let set = wanted
+        removed.map(|name| (name.clone(), None)).collect_tree();
+    let set = desired
         .into_iter()
         .filter(|(name, value)| current.get(name) != Some(value));
     changes.extend(set.map(|(name, value)| (name, Some(value))));
     changes
 }
 
-fn target<'a>(
+/// Looks up `resource` in the image. `empty` stands in for a group or broker without any
+/// configuration.
+fn target/*>resolve_target*/<'a>(
     image: &'a Image,
     resource: &ConfigResource,
     empty: &'a BTreeMap<String, String>,
@@ -303,8 +322,8 @@ fn target<'a>(
             }
         }
         ConfigResource::Group(group) if group.is_empty() => {
-            let why = "configurations are of one group: name it";
-            return Err(Error::new(Kind::InvalidRequest, why));
+            let message = "the group id is empty: name the group to configure";
+            return Err(Error::new(Kind::InvalidRequest, message));
         }
         ConfigResource::Group(group) => Target {
             scope: ConfigScope::Group(group.clone()),
@@ -315,8 +334,8 @@ fn target<'a>(
             current: image.brokers_configs(),
         },
         ConfigResource::Broker(node) if image.node(*node).is_none() => {
-            let why = format!("broker {node} is not registered");
-            return Err(Error::new(Kind::InvalidRequest, why));
+            let message = format!("broker {node} is not registered");
+            return Err(Error::new(Kind::InvalidRequest, message));
         }
         ConfigResource::Broker(node) => Target {
             scope: ConfigScope::Broker(*node),
@@ -325,7 +344,9 @@ fn target<'a>(
     })
 }
 
-fn definition(target: &Target<'_>, change: &ConfigChange) -> Result<&'static Definition, Error> {
+/// Returns the definition of the changed key, or an error if the key is unknown or can't change
+/// while the broker runs.
+fn definition/*>alterable_definition*/(target: &Target<'_>, change: &ConfigChange) -> Result<&'static Definition, Error> {
     let name = change.name.as_str();
     match target.scope {
         ConfigScope::Topic(_) => {
@@ -344,61 +365,62 @@ fn definition(target: &Target<'_>, change: &ConfigChange) -> Result<&'static Def
     match broker_definition(name) {
         Some(definition) if definition.access == Access::Dynamic => Ok(definition),
         Some(definition) => {
-            let how = match definition.access {
+            let advice = match definition.access {
                 Access::File => "set it in the configuration file, under [broker], and restart",
                 _ => definition.documentation,
             };
-            let why = format!("{name} cannot be changed while the broker runs: {how}");
-            Err(Error::new(Kind::InvalidRequest, why))
+            let message = format!("{name} cannot be changed while the broker runs: {advice}");
+            Err(Error::new(Kind::InvalidRequest, message))
         }
         None => Err(unknown("broker", name, dynamic.map(|d| d.name))),
     }
 }
 
-/// The value after a change; None removes it.
-fn operate(
+/// Returns the key's value after `change`, or `None` if the key is removed.
+fn operate/*>apply_operation*/(
     image: &Image,
     target: &Target<'_>,
     definition: &'static Definition,
     change: &ConfigChange,
 ) -> Result<Option<String>, Error> {
     let value = change.value.as_deref();
-    let have = target.current.get(definition.name);
-    let add = match change.operation {
+    let existing = target.current.get(definition.name);
+    let is_append = match change.operation {
         ConfigOperation::Delete => return Ok(None),
-        // Tools that send all that is set send this too, though it may be refused by now.
-        ConfigOperation::Set if have.is_some_and(|have| value == Some(have)) => {
-            return Ok(have.cloned());
+        // Accept an unchanged value without validation. Tools resend all values, and this one may
+        // be invalid by now.
+        ConfigOperation::Set if existing.is_some_and(|existing| value == Some(existing)) => {
+            return Ok(existing.cloned());
         }
         ConfigOperation::Set => return parse(definition, value).map(Some),
         ConfigOperation::Append => true,
         ConfigOperation::Subtract => false,
     };
     if definition.kind != ConfigType::List {
-        let why = format!(
-            "{} is no list: it can be set and deleted, not appended to or subtracted from",
+        let message = format!(
+            "{} is not a list: it can be set and deleted, not appended to or subtracted from",
             definition.name
         );
-        return Err(Error::new(Kind::InvalidConfig, why));
+        return Err(Error::new(Kind::InvalidConfig, message));
     }
     let Some(value) = value else {
-        let why = format!("configuration {} has no value", definition.name);
-        return Err(Error::new(Kind::InvalidConfig, why));
+        let message = format!("configuration {} has no value", definition.name);
+        return Err(Error::new(Kind::InvalidConfig, message));
     };
     let current = current(image, target, definition);
     let mut elements: Vec<&str> = split(&current).collect();
     for element in split(value) {
-        match (add, elements.contains(&element)) {
+        match (is_append, elements.contains(&element)) {
             (true, false) => elements.push(element),
-            (false, true) => elements.retain(|have| *have != element),
+            (false, true) => elements.retain(|existing| *existing != element),
             _ => {}
         }
     }
     parse(definition, Some(&elements.join(","))).map(Some)
 }
 
-/// What a list is added to: what counts now, from whatever layer.
-fn current(image: &Image, target: &Target<'_>, definition: &'static Definition) -> String {
+/// Returns the key's current value, set or inherited, which `Append` and `Subtract` start from.
+fn current/*>effective_value*/(image: &Image, target: &Target<'_>, definition: &'static Definition) -> String {
     if let Some(value) = target.current.get(definition.name) {
         return value.clone();
     }
@@ -416,7 +438,8 @@ fn current(image: &Image, target: &Target<'_>, definition: &'static Definition) 
     }
 }
 
-fn split(list: &str) -> impl Iterator<Item = &str> {
+/// Returns the trimmed, non-empty elements of a comma-separated list.
+fn split/*>split_list*/(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(str::trim)
         .filter(|part| !part.is_empty())

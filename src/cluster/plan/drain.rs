@@ -1,4 +1,4 @@
-//! Drained nodes give their replicas away, and keep them when the drain is cancelled.
+//! Moves the replicas off drained nodes, and reverts those moves when a drain is cancelled.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,9 @@ use super::layout::{Blocked, Layout, Origin, Role};
 use crate::record::{MoveReason, Record};
 use crate::{Image, Observed};
 
-/// A replica for which no other node has room stays, and its partition is led elsewhere.
+/// Plans moves of all replicas off the drained nodes.
+///
+/// A replica for which no other node has space stays, but stops being the preferred leader.
 pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
     let image = layout.image();
     let observed = layout.observed();
@@ -22,75 +24,80 @@ pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
     for topic in image.topics() {
         for partition in topic.partitions() {
             let mut nodes = partition.target_nodes();
-            // A partition that is moving already takes no other slot.
+            // A partition that is already moving needs no additional slot.
             let has_slot = layout.has_slot() || partition.moving.is_some();
             if !has_slot || !nodes.iter().any(|node| drained.contains(node)) {
                 continue;
             }
-            // A drain doesn't wait for a new replica on a node that is away.
+            // Also replace a new replica on an unreachable node, so that the drain doesn't wait for
+            // it.
             let leaves = |node: &NodeId| {
                 drained.contains(node)
                     || !observed.is_reachable(*node) && !partition.has_replica_on(*node)
             };
-            for at in 0..nodes.len() {
-                let stay: Vec<NodeId> = nodes.iter().copied().filter(|n| !leaves(n)).collect();
-                if leaves(&nodes[at])
-                    && let Ok(node) = layout.best(partition, &stay, Role::at(at))
+            for position in 0..nodes.len() {
+                let staying: Vec<NodeId> = nodes.iter().copied().filter(|n| !leaves(n)).collect();
+                if leaves(&nodes[position])
+                    && let Ok(node) = layout.best(partition, &staying, Role::at(position))
                 {
-                    nodes[at] = node;
+                    nodes[position] = node;
                 }
             }
-            // The sort is stable: the order of the others stays.
+            // Put the remaining drained nodes last, so they don't lead. The sort is stable.
             nodes.cold_sort_by_key(|node| drained.contains(node));
             layout.try_move(topic.id, partition, &nodes, MoveReason::Drain);
         }
     }
 }
 
-/// For each drained node, how many of its replicas stay only because the nodes that could take them have no room.
+/// Returns, per drained node, the number of replicas that can't move only because the eligible
+/// nodes lack disk space.
 pub fn drains_without_space(image: &Image, observed: &Observed) -> BTreeMap<NodeId, usize> {
-    let mut waiting = BTreeMap::new();
+    let mut blocked = BTreeMap::new();
     if !image.nodes().any(|node| image.is_drained(node.id)) {
-        return waiting;
+        return blocked;
     }
     let layout = Layout::new(image, observed, Origin::Request);
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         let nodes = partition.target_nodes();
         for node in nodes.iter().filter(|node| image.is_drained(**node)) {
             if layout.best(partition, &nodes, Role::Follower) == Err(Blocked::DisksFull) {
-                *waiting.entry(*node).or_default() += 1;
+                *blocked.entry(*node).or_default() += 1;
             }
         }
     }
-    waiting
+    blocked
 }
 
-/// The records that let a node keep the replicas that its drain has sent away. If the node can't be reached, these moves
-/// go on, because the partitions are under-replicated without them.
+/// Returns the records that revert the unfinished drain moves off `node`.
+///
+/// If the node is unreachable, the moves continue, because the partitions would be under-replicated
+/// without them.
 pub(super) fn cancel_drain(image: &Image, observed: &Observed, node: NodeId) -> Vec<Record> {
     if !observed.is_reachable(node) {
         return Vec::new();
     }
     let mut layout = Layout::new(image, observed, Origin::Request);
     for (topic, partition, moving) in image.moves() {
-        let present = partition.replica_nodes();
+        let current = partition.replica_nodes();
         let mut nodes = partition.target_nodes();
-        if moving.reason != MoveReason::Drain || !present.contains(&node) || nodes.contains(&node) {
+        if moving.reason != MoveReason::Drain || !current.contains(&node) || nodes.contains(&node) {
             continue;
         }
-        // Other new replicas stay: they replace another drained node, or somebody has asked for more replicas.
-        let new = nodes.iter_mut().filter(|new| !present.contains(new));
-        // A new node in the same rack is the one that was chosen in this node's place.
+        // Revert only one new replica. The others replace another drained node, or raise the
+        // replication factor.
+        let new = nodes.iter_mut().filter(|new| !current.contains(new));
+        // A new node in the same rack is the one that was chosen as this node's replacement.
         let rank = |new: NodeId| {
-            let is_mate = image.rack_mates(node, &[new]);
-            (Reverse(is_mate), observed.is_reachable(new))
+            let same_rack = image.rack_mates(node, &[new]);
+            (Reverse(same_rack), observed.is_reachable(new))
         };
-        let Some(spared) = new.min_by_key(|new| rank(**new)) else {
+        let Some(replacement) = new.min_by_key(|new| rank(**new)) else {
             continue;
         };
-        *spared = node;
-        // The preferred leader is the one from before the drain.
-        nodes.cold_sort_by_key(|id| present.iter().position(|p| p == id).unwrap_or(usize::MAX));
+        *replacement = node;
+        // Restore the order, and with it the preferred leader, from before the drain.
+        nodes.cold_sort_by_key(|id| current.iter().position(|p| p == id).unwrap_or(usize::MAX));
         layout.try_move(topic.id, partition, &nodes, MoveReason::Drain);
     }
     layout.into_records()

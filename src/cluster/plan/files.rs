@@ -1,12 +1,14 @@
-//! How the members' files become the cluster's settings.
+//! Derives the cluster-wide settings from the members' configuration files.
 //!
-//! Each node reports what its file says about the settings that belong to the cluster.
+//! Each node reports the values that its file has for these settings. The effect depends on the
+//! report:
 //!
-//! | report | what follows |
-//! |---|---|
-//! | the last one that a new or upgraded cluster lacks | where files differ, the value that keeps more is recorded |
-//! | the first one of a data directory, later on | nothing: it joins, or replaces a lost one |
-//! | another one than before | it proposes the edited values. Each holds once no member's file names another one |
+//! - The last missing report of a new or upgraded cluster records the settings. Where the files
+//!   differ, the value that retains more data wins.
+//! - After that, the first report of a data directory changes no setting. Its node has joined, or
+//!   has replaced a lost directory.
+//! - A changed report proposes the edited values. Each takes effect once no member's file has
+//!   another value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,27 +19,31 @@ use crate::config::Configs;
 use crate::config::{Layers, SHARED, Shared};
 use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, NodeFile, Record};
 
-/// What the file of a node that has started says about the settings that belong to the cluster.
+/// A started node's report of the cluster-wide settings in its configuration file.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FileReport {
+pub struct FileReport/*>ConfigFileReport*/ {
     pub node: NodeId,
-    /// Of the data directory that the node runs on.
+    /// The incarnation of the data directory that the node runs on.
     pub incarnation: u64,
-    /// See [`Local::shared`](crate::Local::shared).
+    /// The cluster-wide settings in the file, by name. See [`Local::shared`](crate::Local::shared).
     pub values: BTreeMap<String, String>,
 }
 
-type Files = BTreeMap<NodeId, NodeFile>;
+/// The latest reported configuration file of each node.
+type Files/*>ReportedFiles*/ = BTreeMap<NodeId, NodeFile>;
 
-/// The records that follow from a report. None if it says nothing new, if the cluster's level has no such records, or if
-/// this data directory is not the one that the node has registered.
-pub fn plan_file(image: &Image, report: &FileReport) -> Vec<Record> {
+/// Returns the records that store a node's report, and any change of the cluster-wide settings that
+/// follows from it.
+///
+/// There are none if the report is unchanged, the feature level is too low, or the data directory
+/// is not the registered one.
+pub fn plan_file/*>plan_config_file_report*/(image: &Image, report: &FileReport) -> Vec<Record> {
     let registered = image.node(report.node).map(|node| node.incarnation);
     if image.level() < LEVEL_OF_SAFETY_RULES || registered != Some(report.incarnation) {
         return Vec::new();
     }
-    let before = image.file(report.node);
-    let before = before.filter(|before| before.incarnation == report.incarnation);
+    let previous = image.file(report.node);
+    let previous = previous.filter(|previous| previous.incarnation == report.incarnation);
     let mut files: Files = image
         .files()
         .map(|file| (file.node, file.clone()))
@@ -46,12 +52,12 @@ pub fn plan_file(image: &Image, report: &FileReport) -> Vec<Record> {
         node: report.node,
         incarnation: report.incarnation,
         values: report.values.clone(),
-        proposes: before.map_or_else(BTreeSet::new, |before| before.proposes.clone()),
+        proposes: previous.map_or_else(BTreeSet::new, |previous| previous.proposes.clone()),
     };
     files.insert(report.node, file);
-    let settings = match (image.cluster_settings(), before) {
+    let settings = match (image.cluster_settings(), previous) {
         (None, _) => first_settings(image, &files),
-        (Some(held), Some(before)) => edit(image, held, before, &mut files),
+        (Some(recorded), Some(previous)) => edit(image, recorded, previous, &mut files),
         (Some(_), None) => Vec::new(),
     };
     let changed = files.into_values();
@@ -59,45 +65,50 @@ pub fn plan_file(image: &Image, report: &FileReport) -> Vec<Record> {
     changed.map(Record::NodeFile).chain(settings).collect()
 }
 
-/// Before a node registers. Values for the only broker of a cluster stop counting when it gets a second one, so they
-/// become values for all brokers.
-pub(super) fn plan_growth(image: &Image, node: NodeId) -> Vec<Record> {
+/// Returns the records that must precede the registration of `node` as the cluster's second node.
+///
+/// Per-broker values of cluster-wide settings apply only in a single-node cluster, so they become
+/// defaults for all brokers.
+pub(super) fn plan_growth/*>plan_configs_for_second_node*/(image: &Image, node: NodeId) -> Vec<Record> {
     match image.cluster_settings() {
-        Some(held) if image.is_single() && image.node(node).is_none() => {
-            for_all_brokers(image, held, |_| held)
+        Some(recorded) if image.is_single() && image.node(node).is_none() => {
+            for_all_brokers(image, recorded, |_| recorded)
         }
         _ => Vec::new(),
     }
 }
 
-/// Nothing until all members have reported.
-fn first_settings(image: &Image, files: &Files) -> Vec<Record> {
+/// Returns the records that set the cluster-wide settings for the first time, or none until all
+/// nodes have reported.
+fn first_settings/*>plan_initial_settings*/(image: &Image, files: &Files) -> Vec<Record> {
     if image.nodes().any(|node| !files.contains_key(&node.id)) {
         return Vec::new();
     }
-    let mut held = Configs::new();
-    for shared in SHARED {
-        let value = |file: &NodeFile| shared.value(&image.file_layers(&file.values));
-        let most = shared.keeping_most(files.values().map(value));
-        let most = most.expect("one node has just reported");
-        // A value that a file names stays when its default changes.
-        let with_most = files.values().filter(|file| value(file) == most);
-        let part = with_most.map(|file| shared.part(&file.values)).max();
-        held.extend(part.unwrap_or_else(|| [(shared.name.to_owned(), most)].into()));
+    let mut recorded = Configs::new();
+    for setting in SHARED {
+        let value = |file: &NodeFile| setting.value(&image.file_layers(&file.values));
+        let safest = setting.keeping_most(files.values().map(value));
+        let safest = safest.expect("one node has just reported");
+        // Prefer a file that sets the value explicitly, so that the value stays if its default
+        // changes.
+        let with_safest = files.values().filter(|file| value(file) == safest);
+        let entries = with_safest.map(|file| setting.part(&file.values)).max();
+        recorded.extend(entries.unwrap_or_else(|| [(setting.name.to_owned(), safest)].into()));
     }
     let mut records = if image.is_single() {
         Vec::new()
     } else {
-        for_all_brokers(image, &held, |node| &files[&node].values)
+        for_all_brokers(image, &recorded, |node| &files[&node].values)
     };
-    records.push(Record::ClusterSettings(held));
+    records.push(Record::ClusterSettings(recorded));
     records
 }
 
-/// Where values for single brokers have counted so far, the one that keeps most is set for all.
-fn for_all_brokers<'a>(
+/// Turns per-broker values of cluster-wide settings into a default for all brokers, choosing the
+/// value that retains the most data.
+fn for_all_brokers/*>promote_broker_configs*/<'a>(
     image: &'a Image,
-    held: &'a Configs,
+    recorded: &'a Configs,
     file_of: impl Fn(NodeId) -> &'a Configs,
 ) -> Vec<Record> {
     let layers = |file| Layers {
@@ -105,13 +116,13 @@ fn for_all_brokers<'a>(
         ..image.file_layers(file)
     };
     let mut changes = BTreeMap::new();
-    for shared in SHARED {
-        let own = |node| image.broker_configs(node).and_then(|set| shared.named(set));
-        let so_far = |node| own(node).unwrap_or_else(|| shared.value(&layers(file_of(node))));
-        let most = shared.keeping_most(image.nodes().map(|node| so_far(node.id)));
-        let is_set = image.nodes().any(|node| own(node.id).is_some());
-        if is_set && most != Some(shared.value(&layers(held))) {
-            changes.insert(shared.name.to_owned(), most);
+    for setting in SHARED {
+        let per_broker = |node| image.broker_configs(node).and_then(|set| setting.named(set));
+        let effective = |node| per_broker(node).unwrap_or_else(|| setting.value(&layers(file_of(node))));
+        let safest = setting.keeping_most(image.nodes().map(|node| effective(node.id)));
+        let is_set = image.nodes().any(|node| per_broker(node.id).is_some());
+        if is_set && safest != Some(setting.value(&layers(recorded))) {
+            changes.insert(setting.name.to_owned(), safest);
         }
     }
     if changes.is_empty() {
@@ -121,50 +132,54 @@ fn for_all_brokers<'a>(
     vec![Record::ConfigsChanged(ConfigsChanged { scope, changes })]
 }
 
-/// A member has reported again. `files` has what it says now.
-fn edit(image: &Image, held: &Configs, before: &NodeFile, files: &mut Files) -> Vec<Record> {
-    let mut next = held.clone();
+/// Turns the edits since a member's `previous` report into proposals, and adopts those that no file
+/// contradicts.
+///
+/// `files` already has the new report. Its proposals are updated in place.
+fn edit/*>plan_edited_settings*/(image: &Image, recorded: &Configs, previous: &NodeFile, files: &mut Files) -> Vec<Record> {
+    let mut next = recorded.clone();
     let mut members = image.voters().iter().chain(image.learners());
     let have_all_reported = members.all(|member| files.contains_key(&member.node));
-    for shared in SHARED {
-        let file = files.get_mut(&before.node).expect("it has just reported");
-        let is_edited = shared.part(&file.values) != shared.part(&before.values);
-        // Removing a value that was overruled anyway mends a warning. It doesn't ask for the default.
-        let has_held = shared.named(&before.values) == shared.named(held);
-        if is_edited && (has_held || shared.named(&file.values).is_some()) {
-            file.proposes.insert(shared.name.to_owned());
+    for setting in SHARED {
+        let file = files.get_mut(&previous.node).expect("the node has just reported");
+        let is_edited = setting.part(&file.values) != setting.part(&previous.values);
+        // Removing an overruled value only silences its warning. It doesn't propose the default.
+        let was_in_effect = setting.named(&previous.values) == setting.named(recorded);
+        if is_edited && (was_in_effect || setting.named(&file.values).is_some()) {
+            file.proposes.insert(setting.name.to_owned());
         }
-        if !is_edited && !file.proposes.contains(shared.name) {
+        if !is_edited && !file.proposes.contains(setting.name) {
             continue;
         }
-        // The file of a member that has not reported may name the value that holds.
-        let keeps_no_less = |part: &Configs| {
-            let [old, new] = [held, part].map(|file| shared.value(&image.file_layers(file)));
-            shared.keeping_most([old, new.clone()].into_iter()) == Some(new)
+        // A member that has not reported may have the current value in its file. Until all have
+        // reported, adopt only values that retain at least as much.
+        let retains_as_much = |entries: &Configs| {
+            let [old, new] = [recorded, entries].map(|file| setting.value(&image.file_layers(file)));
+            setting.keeping_most([old, new.clone()].into_iter()) == Some(new)
         };
-        if let Some(part) =
-            agreed(shared, files).filter(|part| have_all_reported || keeps_no_less(part))
+        if let Some(entries) =
+            agreed(setting, files).filter(|entries| have_all_reported || retains_as_much(entries))
         {
-            next.retain(|name, _| !shared.has(name));
-            next.extend(part);
+            next.retain(|name, _| !setting.has(name));
+            next.extend(entries);
             for file in files.values_mut() {
-                file.proposes.remove(shared.name);
+                file.proposes.remove(setting.name);
             }
         }
     }
-    let is_new = next != *held;
+    let is_new = next != *recorded;
     Vec::from_iter(is_new.then_some(Record::ClusterSettings(next)))
 }
 
-/// The entries of a file that proposes this setting, if no file names another value.
-fn agreed(shared: &Shared, files: &Files) -> Option<Configs> {
+/// Returns the entries of a file that proposes `setting`, if no file has another value for it.
+fn agreed/*>uncontested_proposal*/(setting: &Shared, files: &Files) -> Option<Configs> {
     let is_agreed = |proposer: &&NodeFile| {
-        let wanted = shared.named(&proposer.values);
-        let mut named = files.values().filter_map(|file| shared.named(&file.values));
-        proposer.proposes.contains(shared.name) && named.all(|value| Some(value) == wanted)
+        let proposed = setting.named(&proposer.values);
+        let mut values = files.values().filter_map(|file| setting.named(&file.values));
+        proposer.proposes.contains(setting.name) && values.all(|value| Some(value) == proposed)
     };
     let proposer = files.values().find(is_agreed)?;
-    Some(shared.part(&proposer.values))
+    Some(setting.part(&proposer.values))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ const MS: &str = "log.retention.ms";
 const HOURS: &str = "log.retention.hours";
 const WEEK: Option<u64> = Some(7 * 86_400_000);
 
-type File<'a> = &'a [(&'a str, &'a str)];
+type File/*>ConfigFile*/<'a> = &'a [(&'a str, &'a str)];
 
 fn local(node: i32, file: File<'_>) -> Local {
     let mut local = Local::new(NodeId(node));
@@ -19,7 +19,7 @@ fn local(node: i32, file: File<'_>) -> Local {
     local
 }
 
-/// The node starts with this file.
+/// Applies the report of a node that starts with this file.
 fn start(image: &mut Image, node: i32, file: File<'_>) {
     let report = FileReport {
         node: NodeId(node),
@@ -56,7 +56,7 @@ fn join(image: &mut Image, id: i32, file: File<'_>) {
     start(image, id, file);
 }
 
-/// The image on a node with this file.
+/// Returns the image as a node with this file has it.
 fn seen_by(image: &Image, node: i32, file: File<'_>) -> Image {
     let mut seen = Image::new(Arc::new(local(node, file)));
     let bytes = crate::encode(&[image.snapshot()]);
@@ -64,7 +64,7 @@ fn seen_by(image: &Image, node: i32, file: File<'_>) -> Image {
     seen
 }
 
-/// In ms. It is the same whatever a node's own file says.
+/// Returns the retention in ms, and checks that a node's own file doesn't affect it.
 fn retention(image: &Image) -> Option<u64> {
     let age = image.settings(id(1)).retention_age;
     let elsewhere = seen_by(image, 0, &[(MS, "5")]).settings(id(1));
@@ -130,7 +130,7 @@ fn a_node_that_joins_or_is_replaced_or_removed_changes_nothing() {
     let _ = image.apply(&Record::NodeRemoved(NodeId(0)));
     start(&mut image, 2, &[(MS, "9")]);
     assert_eq!(retention(&image), None);
-    // Nor does it when the overruled value is taken out of its file.
+    // Removing the overruled value from the file changes nothing either.
     start(&mut image, 2, &[]);
     assert_eq!(retention(&image), None);
 }
@@ -146,7 +146,7 @@ fn an_edit_holds_once_no_file_names_another_value() {
     assert_eq!(retention(&image), Some(3_600_000));
     start(&mut image, 2, &[]);
     assert_eq!(retention(&image), Some(60_000));
-    // A removed key asks for the default.
+    // A removed key proposes the default.
     start(&mut image, 0, &[]);
     assert_eq!(retention(&image), Some(60_000));
     start(&mut image, 1, &[]);
@@ -203,7 +203,7 @@ fn while_a_member_has_not_reported_only_equal_files_permit_deleting() {
 }
 
 #[test]
-fn nothing_is_recorded_while_there_is_a_way_back() {
+fn nothing_is_recorded_while_there_is_a_way_back/*>nothing_is_recorded_while_a_downgrade_is_possible*/() {
     let mut image = cluster(1);
     let name = crate::LEVEL_FEATURE.into();
     let level = LEVEL_OF_SAFETY_RULES - 1;

@@ -1,4 +1,4 @@
-//! Histories after which a cluster once stayed short of one of the planner's goals.
+//! Regression tests: histories after which the planner once missed one of its goals.
 
 use corelog_base::{NodeId, PartitionIndex};
 
@@ -29,14 +29,14 @@ fn factors(world: &World, topic: &str) -> Vec<usize> {
     factors
 }
 
-fn crowded(world: &World) -> usize {
+fn crowded/*>partitions_sharing_a_rack*/(world: &World) -> usize {
     let partitions = world.partitions();
     let crowded = partitions.filter(|p| world.rack_pairs(&p.target_nodes()) > 0);
     crowded.count()
 }
 
 #[test]
-fn internal_topics_get_the_factor_that_their_settings_ask_for_once_there_are_nodes() {
+fn internal_topics_get_the_factor_that_their_settings_ask_for_once_there_are_nodes/*>internal_topics_get_their_configured_factor_once_there_are_nodes*/() {
     let mut world = World::new(&[""]);
     let settings = [
         ("default.replication.factor", "1"),
@@ -57,7 +57,7 @@ fn internal_topics_get_the_factor_that_their_settings_ask_for_once_there_are_nod
 }
 
 #[test]
-fn internal_topics_get_three_replicas_where_two_are_asked_for() {
+fn internal_topics_get_three_replicas_where_two_are_asked_for/*>internal_topics_get_three_replicas_where_two_are_configured*/() {
     let mut world = World::new(&[""]);
     let two = [
         ("default.replication.factor", "2"),
@@ -75,7 +75,7 @@ fn internal_topics_get_three_replicas_where_two_are_asked_for() {
 }
 
 #[test]
-fn a_small_disk_gets_what_it_has_room_for() {
+fn a_small_disk_gets_what_it_has_room_for/*>a_small_disk_gets_only_what_fits*/() {
     let mut world = World::new(&[""]);
     world.topic("orders", 20, 1, 5 * MB);
     let small = world.add_node("", 30 * MB);
@@ -85,8 +85,8 @@ fn a_small_disk_gets_what_it_has_room_for() {
     world.settle();
     let replicas = world.image.load().of(small).replicas;
     assert!(replicas < 15, "{replicas} of 60, which grow");
-    let refused = world.set_factor("orders", 2).unwrap_err();
-    assert!(refused.message.contains("disk space"), "{refused}");
+    let error = world.set_factor("orders", 2).unwrap_err();
+    assert!(error.message.contains("disk space"), "{error}");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn disks_of_different_sizes_end_equally_full() {
 }
 
 #[test]
-fn a_drain_waits_for_room_and_for_the_report_of_a_new_disk() {
+fn a_drain_waits_for_room_and_for_the_report_of_a_new_disk/*>a_drain_waits_for_space_and_for_the_report_of_a_new_disk*/() {
     let mut world = World::new(&[""]);
     world.topic("orders", 20, 1, 5 * MB);
     let small = world.add_node("", 30 * MB);
@@ -182,8 +182,8 @@ fn a_lower_factor_keeps_the_replicas_in_sync() {
     let groups: Vec<_> = world.partitions().map(|p| p.group).collect();
     let lags = |node| groups.iter().map(move |group| (*group, NodeId(node)));
     world.observed.out_of_sync = lags(0).chain(lags(1)).collect();
-    let refused = world.set_factor("orders", 2).unwrap_err();
-    assert!(refused.message.contains("no quorum"), "{refused}");
+    let error = world.set_factor("orders", 2).unwrap_err();
+    assert!(error.message.contains("no quorum"), "{error}");
     world.observed.out_of_sync = lags(0).collect();
     world.set_factor("orders", 2).unwrap();
     assert_eq!(world.target_bytes(NodeId(0)), 0);
@@ -225,7 +225,7 @@ fn a_pin_is_no_setting_and_ends_with_the_setting() {
     assert!(world.image.load().of(NodeId(1)).replicas > 1);
 }
 
-/// Nodes of the version before can't read the record of a pin.
+/// Nodes of the previous release can't read the record of a pin.
 #[test]
 fn below_level_5_a_pin_is_still_a_setting() {
     let mut world = World::new(&[""; 2]);
@@ -248,7 +248,8 @@ fn below_level_5_a_pin_is_still_a_setting() {
     }
 }
 
-/// Nodes 0 and 1 are in one rack, 2 and 3 in another one. A topic has a replica in each.
+/// Returns a cluster with nodes 0 and 1 in one rack, 2 and 3 in another, and a topic with one
+/// replica per rack.
 fn two_racks() -> World {
     let mut world = World::new(&["a", "a", "b", "b"]);
     world.topic("t", 12, 2, 0);
@@ -257,13 +258,13 @@ fn two_racks() -> World {
 
 #[test]
 fn an_undrained_node_takes_the_place_of_the_new_replica_in_its_rack() {
-    for back in [0, 2] {
+    for undrained in [0, 2] {
         let mut world = two_racks();
         world.set_state(NodeId(0), NodeState::Draining).unwrap();
         world.set_state(NodeId(2), NodeState::Draining).unwrap();
         world.apply(&plan_steps(&world.image, &world.observed));
         assert!(world.image.moves().count() > 0);
-        world.set_state(NodeId(back), NodeState::Active).unwrap();
+        world.set_state(NodeId(undrained), NodeState::Active).unwrap();
         assert_eq!(crowded(&world), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Leaders are spread over the nodes, whoever has come or gone.
+//! Balances the preferred leaders over the nodes, in proportion to their cores.
 
 use std::collections::BTreeMap;
 
@@ -8,58 +8,73 @@ use super::layout::Layout;
 use crate::record::{MoveReason, Node};
 use crate::{Topic, is_internal};
 
-/// What a node leads.
+/// The numbers of partitions of which one node is the preferred leader.
 #[derive(Clone, Copy, Default)]
-struct Leads {
+struct Leads/*>LeaderCounts*/ {
+    /// The node's number of cores, which determines its share.
     cores: u64,
-    all: u64,
-    /// Of the topic at hand.
-    own: u64,
+    /// The partitions that the node leads, over all topics.
+    all/*>total*/: u64,
+    /// The partitions that the node leads in the topic that is being balanced.
+    own/*>in_topic*/: u64,
 }
 
-/// A topic of which one node leads much is worse than a node that leads much of all.
-const OWN_WEIGHT: u64 = 4;
+/// The weight of an imbalance within one topic, relative to an imbalance over all topics.
+const OWN_WEIGHT/*>TOPIC_WEIGHT*/: u64 = 4;
+/// A node is busy if it leads more than this many tenths of its share. Less is not worth a change.
+const BUSY_SHARE_TENTHS: u64 = 11;
 
 impl Leads {
-    /// What it leads, weighted, between now and one partition more.
-    fn with_one_more(self) -> u64 {
+    /// Returns by how much the weighted sum of the squared counts grows if the node leads one more
+    /// partition of the topic.
+    fn with_one_more/*>cost_of_one_more*/(self) -> u64 {
         2 * (self.all + OWN_WEIGHT * self.own) + OWN_WEIGHT + 1
     }
 
-    /// The same between one partition less and now.
-    fn with_one_less(self) -> u64 {
+    /// Returns by how much the weighted sum of the squared counts shrinks if the node leads one
+    /// partition of the topic less.
+    fn with_one_less/*>gain_of_one_less*/(self) -> u64 {
         2 * (self.all + OWN_WEIGHT * self.own) - OWN_WEIGHT - 1
+    }
+
+    /// Returns whether the balance improves enough if this node hands one leadership to `to`.
+    /// The totals are over all eligible nodes.
+    fn should_transfer_to(self, to: Self, total_cores: u64, total_leaders: u64) -> bool {
+        let lowers_cost = to.with_one_more() * self.cores < self.with_one_less() * to.cores;
+        let balances_topic = (to.own + 1) * self.cores < (self.own - 1) * to.cores;
+        let is_busy = self.all * total_cores * 10 > total_leaders * self.cores * BUSY_SHARE_TENTHS;
+        lowers_cost && (balances_topic || is_busy)
     }
 }
 
-/// Nodes with much to lead give some of it to nodes that have a replica in sync. Only the order of a partition's replicas
-/// changes, so nothing is copied.
+/// Moves preferred leaderships from busy nodes to nodes with an in-sync replica. Only the order of
+/// a partition's replicas changes, so no data is copied.
 ///
-/// It ends: each step makes the weighted sum of the squares of what the nodes lead, by their cores, smaller, of each topic
-/// and of all together.
-pub(super) fn even_out_leaders(layout: &mut Layout<'_>) {
+/// The balancing terminates: each step lowers the weighted sum of the squared leader counts per
+/// core, within each topic and over all topics.
+pub(super) fn even_out_leaders/*>balance_leaders*/(layout: &mut Layout<'_>) {
     let image = layout.image();
     let observed = layout.observed();
-    // A node that restarts gets back what it led.
+    // Wait for a node that may only be restarting, because it gets its leaderships back.
     let is_away =
         |node: &Node| !observed.is_reachable(node.id) && !observed.lost.contains(&node.id);
     if image.nodes().any(is_away) {
         return;
     }
-    let mut takers = leads_of_takers(layout);
-    let cores: u64 = takers.values().map(|leads| leads.cores).sum();
-    let leads: u64 = takers.values().map(|leads| leads.all).sum();
+    let mut eligible = leads_of_takers(layout);
+    let total_cores: u64 = eligible.values().map(|counts| counts.cores).sum();
+    let total_leaders: u64 = eligible.values().map(|counts| counts.all).sum();
     let topics = image.topics().filter(|topic| topic.is_balanced());
     let mut topics: Vec<&Topic> = topics.collect();
-    // Coordinators load their state again when they move.
+    // Internal topics come last, because a coordinator must reload its state when it moves.
     topics.cold_sort_by_key(|topic| is_internal(&topic.name));
     for topic in topics {
-        takers.values_mut().for_each(|leads| leads.own = 0);
+        eligible.values_mut().for_each(|counts| counts.own = 0);
         for partition in topic.partitions() {
             if let Some(first) = partition.target().first()
-                && let Some(leads) = takers.get_mut(&first.node)
+                && let Some(counts) = eligible.get_mut(&first.node)
             {
-                leads.own += 1;
+                counts.own += 1;
             }
         }
         for partition in topic.partitions() {
@@ -69,21 +84,20 @@ pub(super) fn even_out_leaders(layout: &mut Layout<'_>) {
             let [first, others @ ..] = partition.target() else {
                 continue;
             };
-            // What is led on a node that is away or drained is not at issue here.
-            let Some(from) = takers.get(&first.node).copied() else {
+            // Skip a partition whose preferred leader is not eligible, such as a lost or drained
+            // node.
+            let Some(from) = eligible.get(&first.node).copied() else {
                 continue;
             };
-            let known = others
+            let candidates = others
                 .iter()
                 .filter(|member| observed.is_in_sync(partition.group, member.node))
-                .filter_map(|member| Some((member.node, *takers.get(&member.node)?)));
-            let least = known.min_by_key(|(_, to)| to.with_one_more() * 1000 / to.cores);
-            let Some((node, _)) = least.filter(|(_, to)| {
-                let evens_all = to.with_one_more() * from.cores < from.with_one_less() * to.cores;
-                let evens_own = (to.own + 1) * from.cores < (from.own - 1) * to.cores;
-                // More than a tenth above its share: less is not worth a change.
-                let is_busy = from.all * cores * 10 > leads * from.cores * 11;
-                layout.is_movable(partition) && evens_all && (evens_own || is_busy)
+                .filter_map(|member| Some((member.node, *eligible.get(&member.node)?)));
+            // Compare the cost per core, in thousandths.
+            let cheapest = candidates.min_by_key(|(_, to)| to.with_one_more() * 1000 / to.cores);
+            let Some((node, _)) = cheapest.filter(|(_, to)| {
+                from.should_transfer_to(*to, total_cores, total_leaders)
+                    && layout.is_movable(partition)
             }) else {
                 continue;
             };
@@ -93,23 +107,24 @@ pub(super) fn even_out_leaders(layout: &mut Layout<'_>) {
             if !layout.try_move(topic.id, partition, &nodes, MoveReason::Balance) {
                 continue;
             }
-            for (node, by) in [(first.node, -1), (node, 1)] {
-                let leads = takers.get_mut(&node).expect("both are takers");
-                leads.all = leads.all.saturating_add_signed(by);
-                leads.own = leads.own.saturating_add_signed(by);
+            for (node, delta) in [(first.node, -1), (node, 1)] {
+                let counts = eligible.get_mut(&node).expect("both nodes are eligible");
+                counts.all = counts.all.saturating_add_signed(delta);
+                counts.own = counts.own.saturating_add_signed(delta);
             }
         }
     }
 }
 
-fn leads_of_takers(layout: &Layout<'_>) -> BTreeMap<NodeId, Leads> {
-    let takers = layout.takers().map(|node| {
-        let leads = Leads {
+/// Returns the total leader count of each eligible node. The counts per topic start at 0.
+fn leads_of_takers/*>count_leaders*/(layout: &Layout<'_>) -> BTreeMap<NodeId, Leads> {
+    let eligible = layout.takers().map(|node| {
+        let counts = Leads {
             cores: u64::from(node.cores),
             all: u64::from(layout.tasks(node.id).leads),
             own: 0,
         };
-        (node.id, leads)
+        (node.id, counts)
     });
-    takers.collect_tree()
+    eligible.collect_tree()
 }

@@ -1,4 +1,5 @@
-//! Nodes are drained, come back and leave, and the members of the metadata's group follow.
+//! Plans the draining and removal of nodes, and keeps the members of the metadata's Raft group up
+//! to date.
 
 use corelog_base::{ColdSort, Member, NodeId};
 
@@ -8,28 +9,29 @@ use super::quorum::{choose_voters, is_same};
 use crate::record::{Node, NodeState, Record};
 use crate::{Error, Image, Kind, Observed};
 
-/// So many topics are named in a refusal.
-const NAMED_MAX: usize = 20;
+/// The most topics that the error of a refused removal lists.
+const NAMED_MAX/*>LISTED_TOPICS_MAX*/: usize = 20;
 
-/// The records that choose the metadata's voters, and let nodes go that have given everything away.
-pub(super) fn plan_members(image: &Image, observed: &Observed) -> Vec<Record> {
-    let mut all: Vec<Member> = image
+/// Returns the records that update the metadata's voters and learners, and remove the leaving nodes
+/// that hold nothing any more.
+pub(super) fn plan_members/*>plan_metadata_members*/(image: &Image, observed: &Observed) -> Vec<Record> {
+    let mut members: Vec<Member> = image
         .voters()
         .iter()
         .chain(image.learners())
         .copied()
         .collect();
-    all.cold_sort_by_key(|member| member.node);
-    all.dedup();
-    let chosen = choose_voters(image, observed, &all);
-    let gone: Vec<NodeId> = image
+    members.cold_sort_by_key(|member| member.node);
+    members.dedup();
+    let chosen = choose_voters(image, observed, &members);
+    let removed: Vec<NodeId> = image
         .nodes()
         .filter(|node| !observed.needed_voters.contains(&node.id) && may_go(image, node, &chosen))
         .map(|n| n.id)
         .collect();
-    let learners = all
+    let learners = members
         .iter()
-        .filter(|m| !chosen.contains(m) && !gone.contains(&m.node));
+        .filter(|m| !chosen.contains(m) && !removed.contains(&m.node));
     let learners: Vec<Member> = learners.copied().collect();
     let mut records = Vec::new();
     if !is_same(&chosen, image.voters()) {
@@ -38,29 +40,30 @@ pub(super) fn plan_members(image: &Image, observed: &Observed) -> Vec<Record> {
     if !is_same(&learners, image.learners()) {
         records.push(Record::Learners(learners));
     }
-    records.extend(gone.into_iter().map(Record::NodeRemoved));
+    records.extend(removed.into_iter().map(Record::NodeRemoved));
     records
 }
 
-/// Whether a node that leaves has nothing any more that others need.
-fn may_go(image: &Image, node: &Node, voters: &[Member]) -> bool {
-    let votes = |members: &[Member]| members.iter().any(|member| member.node == node.id);
-    let moves = || {
+/// Returns whether `node` is leaving and has no replica, no part in a move, and no vote now or
+/// among the new `voters`.
+fn may_go/*>is_removable*/(image: &Image, node: &Node, voters: &[Member]) -> bool {
+    let is_among = |members: &[Member]| members.iter().any(|member| member.node == node.id);
+    let moving_replicas = || {
         image
             .moves()
             .flat_map(|(_, partition, _)| partition.members())
     };
     node.state == NodeState::Leaving
-        && !votes(voters)
-        && !votes(image.voters())
+        && !is_among(voters)
+        && !is_among(image.voters())
         && image.load().of(node.id).replicas == 0
-        && moves().all(|member| member.node != node.id)
+        && moving_replicas().all(|member| member.node != node.id)
 }
 
-/// The records that drain a node, take it back, or let it leave.
+/// Returns the records that drain a node, cancel its drain, or start its removal.
 ///
 /// # Errors
-/// `InvalidRequest`, with what stands against it.
+/// `InvalidRequest` if the node is unknown, or the partitions or the controller quorum need it.
 pub fn plan_node_state(
     image: &Image,
     observed: &Observed,
@@ -68,7 +71,7 @@ pub fn plan_node_state(
     state: NodeState,
 ) -> Result<Vec<Record>, Error> {
     check_level(image)?;
-    let refuse = |why: String| Err(Error::new(Kind::InvalidRequest, why));
+    let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
     if state == NodeState::Leaving && image.admitted().any(|admitted| admitted.node == id) {
         return Ok(give_up(image, id));
     }
@@ -79,16 +82,16 @@ pub fn plan_node_state(
         return Ok(Vec::new());
     }
     let others: Vec<&Node> = image.nodes().filter(|other| other.id != id).collect();
-    let takers = others.iter().filter(|o| o.state == NodeState::Active);
-    let stay = takers.count();
+    let active = others.iter().filter(|o| o.state == NodeState::Active);
+    let active_count = active.count();
     let mut drained = others.iter().filter(|o| o.state == NodeState::Draining);
     let drained = drained.next().map(|drained| drained.id);
-    let undrain = drained.map_or(String::new(), |drained| {
+    let undrain_hint = drained.map_or(String::new(), |drained| {
         format!("undrain node {drained} or ")
     });
-    if state != NodeState::Active && stay == 0 {
+    if state != NodeState::Active && active_count == 0 {
         return refuse(format!(
-            "node {id} is the only one that takes partitions: {undrain}add another one first"
+            "node {id} is the only one that takes partitions: {undrain_hint}add another one first"
         ));
     }
     if state == NodeState::Leaving {
@@ -96,39 +99,45 @@ pub fn plan_node_state(
             let partitions = topic.partitions().iter();
             partitions.map(|p| p.target().len()).max().unwrap_or(0)
         };
-        let wide = image.topics().filter(|topic| factor(topic) > stay);
-        let wide: Vec<&crate::Topic> = wide.collect();
-        if let Some(topic) = wide.first() {
-            let names: Vec<&str> = wide.iter().take(NAMED_MAX).map(|t| &*t.name).collect();
-            let more = if wide.len() > NAMED_MAX { " …" } else { "" };
+        let too_wide = image.topics().filter(|topic| factor(topic) > active_count);
+        let too_wide: Vec<&crate::Topic> = too_wide.collect();
+        if let Some(topic) = too_wide.first() {
+            let names: Vec<&str> = too_wide.iter().take(NAMED_MAX).map(|t| &*t.name).collect();
+            let ellipsis = if too_wide.len() > NAMED_MAX { " …" } else { "" };
             return refuse(format!(
-                "topic {} has {} replicas on as many nodes, and without node {id} only {stay} would take them: {undrain}add a \
-                 node first. Or run `corelog cluster drain {id}`, then `corelog topic alter --replicas {stay} {}{more}`, and \
+                "topic {} has {} replicas on as many nodes, and without node {id} only {active_count} would take them: {undrain_hint}add a \
+                 node first. Or run `corelog cluster drain {id}`, then `corelog topic alter --replicas {active_count} {}{ellipsis}`, and \
                  remove the node then",
                 topic.name,
                 factor(topic),
                 names.join(" ")
             ));
         }
-        let rest = image
-            .voters()
-            .iter()
-            .map(|voter| voter.node)
-            .filter(|voter| *voter != id);
-        let (silent, heard): (Vec<NodeId>, Vec<NodeId>) =
-            rest.partition(|n| observed.unreachable.contains(n));
-        if !silent.is_empty() && heard.len() <= silent.len() {
-            let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
-            return refuse(format!(
-                "the controller quorum needs node {id} while node {} can't be reached",
-                silent.join(" and ")
-            ));
-        }
+        check_quorum_without(image, observed, id)?;
     }
     Ok(set_state(image, observed, node, state))
 }
 
-fn set_state(image: &Image, observed: &Observed, node: &Node, state: NodeState) -> Vec<Record> {
+/// Checks that a majority of the voters other than the node `id` is reachable.
+fn check_quorum_without(image: &Image, observed: &Observed, id: NodeId) -> Result<(), Error> {
+    let voters = image.voters().iter().map(|voter| voter.node);
+    let (unreachable, reachable): (Vec<NodeId>, Vec<NodeId>) = voters
+        .filter(|voter| *voter != id)
+        .partition(|voter| observed.unreachable.contains(voter));
+    if unreachable.is_empty() || reachable.len() > unreachable.len() {
+        return Ok(());
+    }
+    let unreachable: Vec<String> = unreachable.iter().map(ToString::to_string).collect();
+    let message = format!(
+        "the controller quorum needs node {id} while node {} can't be reached",
+        unreachable.join(" and ")
+    );
+    Err(Error::new(Kind::InvalidRequest, message))
+}
+
+/// Returns the records that set the node's state. For `Active`, they also revert its unfinished
+/// drain moves.
+fn set_state/*>state_change_records*/(image: &Image, observed: &Observed, node: &Node, state: NodeState) -> Vec<Record> {
     let mut records = vec![Record::Node(Node {
         state,
         ..node.clone()
@@ -139,8 +148,9 @@ fn set_state(image: &Image, observed: &Observed, node: &Node, state: NodeState) 
     records
 }
 
-/// A node that was let in, and has never come. It has nothing but its place.
-fn give_up(image: &Image, id: NodeId) -> Vec<Record> {
+/// Returns the records that remove a node that was admitted but has never registered, and so holds
+/// no partitions.
+fn give_up/*>revoke_admission*/(image: &Image, id: NodeId) -> Vec<Record> {
     let learners = image.learners().iter().copied();
     let others = learners.filter(|learner| learner.node != id);
     vec![Record::Learners(others.collect()), Record::NodeRemoved(id)]

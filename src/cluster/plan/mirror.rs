@@ -1,4 +1,4 @@
-//! Mirrored topics are created, and change their roles.
+//! Plans the creation of mirror topics and the changes of their roles.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +12,23 @@ use crate::names::is_internal;
 use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRRORS, Record};
 use crate::{Error, Image, Kind, Observed, Topic};
 
-/// The controller chooses the new revision and generation. Each request may be repeated, and then changes nothing.
+/// A request to the controller that changes the mirroring of a topic or of a pair of clusters.
+///
+/// The controller chooses the new revision and generation. A repeated request changes nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MirrorRequest {
-    /// A new topic that is a mirror from its first moment.
+    /// Creates a topic that is a mirror from the start.
     Create(TopicSpec, MirrorTarget),
-    /// Replaces the target that has this target's revision. That of an ordinary topic is 0.
+    /// Replaces a topic's mirror target, if its current revision is the given target's. An ordinary
+    /// topic has revision 0.
     Set(TopicId, MirrorTarget),
-    /// Changes a fact about a pair of clusters. From level 7 on.
+    /// Changes the stored patterns, exclusions or source settings of a pair of clusters. Needs
+    /// feature level 7.
     Pair(PairChange),
 }
 
 impl MirrorRequest {
+    /// Returns the topic that this request creates, if any.
     pub fn new_topic(&self) -> Option<&TopicSpec> {
         match self {
             Self::Create(spec, _) => Some(spec),
@@ -31,12 +36,14 @@ impl MirrorRequest {
         }
     }
 
-    pub fn is_about_pair(&self) -> bool {
+    /// Returns whether this is a [`MirrorRequest::Pair`].
+    pub fn is_about_pair/*>is_pair_change*/(&self) -> bool {
         matches!(self, Self::Pair(_))
     }
 }
 
-/// The records of one request, which must be one entry. A new topic gets the id `fresh`.
+/// Returns the records for a mirror request, which must be appended as one log entry. A new topic
+/// gets `new_topic_id`.
 ///
 /// # Errors
 /// `LevelTooLow`, `UnknownTopicId`, `Conflict`, `InvalidRequest`, and those of [`plan_create_topic`].
@@ -44,35 +51,38 @@ pub fn plan_mirror(
     image: &Image,
     observed: &Observed,
     request: &MirrorRequest,
-    fresh: TopicId,
+    new_topic_id: TopicId,
 ) -> Result<Vec<Record>, Error> {
     check_mirror_level(image)?;
     match request {
-        MirrorRequest::Create(spec, wanted) => create(image, observed, spec, wanted, fresh),
-        MirrorRequest::Set(id, wanted) => set(image, topic_of(image, *id)?, wanted),
+        MirrorRequest::Create(spec, requested) => create(image, observed, spec, requested, new_topic_id),
+        MirrorRequest::Set(id, requested) => set(image, topic_of(image, *id)?, requested),
         MirrorRequest::Pair(change) => plan_pair(image, change),
     }
 }
 
+/// Checks that the cluster's feature level supports mirror topics.
+///
 /// # Errors
-/// `LevelTooLow` while a node may run a version that knows no roles.
+/// `LevelTooLow` while a node may run a release without mirror roles.
 pub fn check_mirror_level(image: &Image) -> Result<(), Error> {
     require_level(image, LEVEL_OF_MIRRORS, "mirrored topics")
 }
 
-fn create(
+/// Returns the records that create a mirror topic, or none if it already mirrors the same source.
+fn create/*>plan_create_mirror*/(
     image: &Image,
     observed: &Observed,
     spec: &TopicSpec,
-    wanted: &MirrorTarget,
+    requested: &MirrorTarget,
     id: TopicId,
 ) -> Result<Vec<Record>, Error> {
-    check(&spec.name, wanted)?;
-    if wanted.role != Role::Mirror {
+    check(&spec.name, requested)?;
+    if requested.role != Role::Mirror {
         return Err(invalid("a new topic can only have the role mirror".into()));
     }
-    let present = image.topic_named(&spec.name).and_then(Topic::mirror);
-    if present.is_some_and(|has| (has.role, has.source) == (wanted.role, wanted.source)) {
+    let current = image.topic_named(&spec.name).and_then(Topic::mirror);
+    if current.is_some_and(|target| (target.role, target.source) == (requested.role, requested.source)) {
         return Ok(Vec::new());
     }
     let mut records = plan_create_topic(image, observed, spec, id)?;
@@ -80,34 +90,37 @@ fn create(
         unreachable!("a topic's first record creates it")
     };
     keep_on_disk(&spec.name, &mut created.configs)?;
-    let first = MirrorTarget {
+    let initial = MirrorTarget {
         revision: 1,
         generation: 1,
-        ..wanted.clone()
+        ..requested.clone()
     };
-    records.push(Record::Mirror(id, first));
+    records.push(Record::Mirror(id, initial));
     records.extend(end_exclusion(image, &spec.name));
     Ok(records)
 }
 
-fn set(image: &Image, topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record>, Error> {
+/// Returns the records that replace the topic's mirror target, by compare-and-set on its revision.
+/// The generation increases when the role changes.
+fn set/*>plan_set_target*/(image: &Image, topic: &Topic, requested: &MirrorTarget) -> Result<Vec<Record>, Error> {
     let name = &topic.name;
-    let present = topic.mirror();
-    check(name, wanted)?;
-    let (revision, role, generation) = present.map_or((0, Role::Writable, 0), |has| {
-        (has.revision, has.role, has.generation)
+    let current = topic.mirror();
+    check(name, requested)?;
+    let (revision, role, generation) = current.map_or((0, Role::Writable, 0), |target| {
+        (target.revision, target.role, target.generation)
     });
     let next = MirrorTarget {
-        revision: wanted.revision.saturating_add(1),
-        generation: generation + u32::from(role != wanted.role),
-        ..wanted.clone()
+        revision: requested.revision.saturating_add(1),
+        generation: generation + u32::from(role != requested.role),
+        ..requested.clone()
     };
-    if present == Some(&next) {
+    // Check for a repeated request first, because its revision is outdated by now.
+    if current == Some(&next) {
         return Ok(Vec::new());
     }
-    if revision != wanted.revision {
-        let why = format!("another command has changed the mirroring of topic {name}: try again");
-        return Err(Error::new(Kind::Conflict, why));
+    if revision != requested.revision {
+        let message = format!("another command has changed the mirroring of topic {name}: try again");
+        return Err(Error::new(Kind::Conflict, message));
     }
     if !may_follow(role, next.role) {
         let from = role.name();
@@ -116,19 +129,19 @@ fn set(image: &Image, topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record
             "topic {name} can't go from the role {from} to {to}"
         )));
     }
-    if present.is_some_and(|has| has.role == Role::Mirror && has.source != next.source) {
+    if current.is_some_and(|target| target.role == Role::Mirror && target.source != next.source) {
         return Err(invalid(format!(
             "topic {name} mirrors another topic: promote it, or delete it"
         )));
     }
     let mut records = Vec::new();
-    if present.is_none() {
-        // The value becomes the topic's own, so that no default of the brokers changes it.
-        let mut own = BTreeMap::new();
-        keep_on_disk(name, &mut own)?;
+    if current.is_none() {
+        // Set the durability on the topic itself, so that no broker default can change it.
+        let mut configs = BTreeMap::new();
+        keep_on_disk(name, &mut configs)?;
         records.push(Record::ConfigsChanged(ConfigsChanged {
             scope: ConfigScope::Topic(topic.id),
-            changes: own.into_iter().map(|(k, v)| (k, Some(v))).collect_tree(),
+            changes: configs.into_iter().map(|(k, v)| (k, Some(v))).collect_tree(),
         }));
         records.extend(end_exclusion(image, name));
     }
@@ -139,8 +152,11 @@ fn set(image: &Image, topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record
     Ok(records)
 }
 
-/// A writable topic is fenced before it becomes a mirror, so that its open transactions can end.
-fn may_follow(from: Role, to: Role) -> bool {
+/// Returns whether a request may change a topic's mirror role from `from` to `to`.
+///
+/// A writable topic must be fenced before it becomes a mirror, so that its open transactions can
+/// end.
+fn may_follow/*>is_valid_role_change*/(from: Role, to: Role) -> bool {
     match to {
         Role::Writable => true,
         Role::Fenced => from != Role::Mirror,
@@ -149,12 +165,13 @@ fn may_follow(from: Role, to: Role) -> bool {
     }
 }
 
-fn check(name: &str, wanted: &MirrorTarget) -> Result<(), Error> {
+/// Checks that the topic is not internal, and that the target's note is not too long.
+fn check/*>check_mirror_target*/(name: &str, requested: &MirrorTarget) -> Result<(), Error> {
     if is_internal(name) {
-        let why = format!("topic {name} is internal, and can't be mirrored");
-        return Err(Error::new(Kind::InvalidTopic, why));
+        let message = format!("topic {name} is internal, and can't be mirrored");
+        return Err(Error::new(Kind::InvalidTopic, message));
     }
-    let bytes = wanted.note.len();
+    let bytes = requested.note.len();
     let bytes_max = MirrorTarget::NOTE_BYTES_MAX;
     if bytes > bytes_max {
         return Err(invalid(format!(
@@ -164,8 +181,8 @@ fn check(name: &str, wanted: &MirrorTarget) -> Result<(), Error> {
     Ok(())
 }
 
-fn invalid(why: String) -> Error {
-    Error::new(Kind::InvalidRequest, why)
+fn invalid/*>invalid_request*/(message: String) -> Error {
+    Error::new(Kind::InvalidRequest, message)
 }
 
 #[cfg(test)]

@@ -17,10 +17,10 @@ fn target(revision: u32, role: Role) -> MirrorTarget {
     }
 }
 
-/// Gives the revision and the generation afterwards.
-fn ask(image: &mut Image, request: MirrorRequest) -> Result<(u32, u32), Kind> {
-    let fresh = id(1 + u8::from(image.topic(id(1)).is_some()));
-    let records = plan_mirror(image, &Observed::default(), &request, fresh).map_err(|e| e.kind)?;
+/// Plans and applies the request, and returns the topic's revision and generation.
+fn ask/*>submit*/(image: &mut Image, request: MirrorRequest) -> Result<(u32, u32), Kind> {
+    let new_id = id(1 + u8::from(image.topic(id(1)).is_some()));
+    let records = plan_mirror(image, &Observed::default(), &request, new_id).map_err(|e| e.kind)?;
     let _ = apply(image, &records);
     let mut restored = Image::default();
     let _ = apply(
@@ -28,8 +28,8 @@ fn ask(image: &mut Image, request: MirrorRequest) -> Result<(u32, u32), Kind> {
         &decode(&encode(&[image.snapshot()])).unwrap(),
     );
     assert_eq!(restored.topic(id(1)), image.topic(id(1)));
-    let has = image.topic(id(1)).unwrap().mirror().unwrap();
-    Ok((has.revision, has.generation))
+    let current = image.topic(id(1)).unwrap().mirror().unwrap();
+    Ok((current.revision, current.generation))
 }
 
 #[test]

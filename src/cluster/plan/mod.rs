@@ -1,12 +1,15 @@
-//! Planning: what is asked, checked by Kafka's rules against an image, becomes records.
+//! Planning: validates a request against a metadata image by Kafka's rules, and turns it into
+//! metadata records.
 //!
-//! A plan changes nothing. Whoever plans several changes applies each one's records to a copy of
-//! the image before the next.
+//! A plan changes nothing. To plan several changes, the caller applies the records of each to a
+//! copy of the image before it plans the next.
+//!
+//! `planner.rs` plans what the controller does without a request, such as balancing.
 
 mod admission;
 mod cluster;
 mod configs;
-mod counts;
+mod counts/*>replica_counts*/;
 mod disks;
 mod drain;
 mod files;

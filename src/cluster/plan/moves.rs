@@ -1,4 +1,4 @@
-//! Partitions get other replicas.
+//! Plans the start, cancellation and completion of partition reassignments (*moves*).
 
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 
@@ -8,31 +8,34 @@ use super::topics::check_assignments;
 use crate::record::{MoveReason, Moving, Partition, Record};
 use crate::{Error, Image, Kind, Observed, Topic, is_internal};
 
-/// Where somebody wants a partition's replicas.
+/// A client's request to move the replicas of one partition, or to cancel its move.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reassignment {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// The preferred leader first. None cancels what moves the partition.
+    /// The target nodes, with the preferred leader first. `None` cancels the move in progress.
     pub nodes: Option<Vec<NodeId>>,
 }
 
-/// What stands against cancelling this move: the cluster would plan it again at once.
-fn comes_again(image: &Image, topic: &Topic, moving: &Moving, there: &[NodeId]) -> Option<String> {
-    if let Some(node) = there.iter().find(|node| image.is_drained(**node)) {
+/// Returns an error message if cancelling this move is pointless, because the planner would start
+/// it again at once.
+fn comes_again/*>cancellation_refusal*/(image: &Image, topic: &Topic, moving: &Moving, current: &[NodeId]) -> Option<String> {
+    if let Some(node) = current.iter().find(|node| image.is_drained(**node)) {
         return Some(format!(
             "broker {node} is being drained: `corelog cluster undrain {node}` lets its replicas stay"
         ));
     }
     let is_due = moving.reason == MoveReason::Replicas && is_internal(&topic.name);
     is_due.then(|| {
-        "the cluster gives internal topics the replicas that their replication factor asks for, so it would start this move again"
+        "the cluster gives internal topics the replicas that their replication factor requires, so it would start this move again"
             .to_owned()
     })
 }
 
-/// The records that move a partition's replicas to other nodes, or back to where they are. That pins the
-/// topic. `keeps_count` refuses another number of replicas.
+/// Returns the records that start or cancel a partition's reassignment.
+///
+/// Naming nodes, or cancelling a balancing move, also pins the topic. With `keep_factor`, a change
+/// of the replication factor is refused.
 ///
 /// # Errors
 /// `UnknownTopic`, also where the topic has no such partition; `NothingMoves`,
@@ -40,74 +43,84 @@ fn comes_again(image: &Image, topic: &Topic, moving: &Moving, there: &[NodeId]) 
 pub fn plan_reassign(
     image: &Image,
     observed: &Observed,
-    asked: &Reassignment,
-    keeps_count: bool,
+    request: &Reassignment,
+    keep_factor: bool,
 ) -> Result<Vec<Record>, Error> {
-    let name = &asked.topic;
+    let name = &request.topic;
     let topic = named(image, name)?;
-    let Some(partition) = topic.partition(asked.partition) else {
-        let why = format!("topic {name} has no partition {}", asked.partition.0);
-        return Err(Error::new(Kind::UnknownTopic, why));
+    let Some(partition) = topic.partition(request.partition) else {
+        let message = format!("topic {name} has no partition {}", request.partition.0);
+        return Err(Error::new(Kind::UnknownTopic, message));
     };
-    let there: Vec<NodeId> = partition.replica_nodes();
-    let nodes = match (&asked.nodes, &partition.moving) {
+    let current: Vec<NodeId> = partition.replica_nodes();
+    // A cancellation is a move back to the current replicas.
+    let nodes = match (&request.nodes, &partition.moving) {
         (Some(nodes), _) => nodes,
-        (None, Some(moving)) => match comes_again(image, topic, moving, &there) {
-            None => &there,
-            Some(why) => return Err(Error::new(Kind::InvalidReplicaAssignment, why)),
+        (None, Some(moving)) => match comes_again(image, topic, moving, &current) {
+            None => &current,
+            Some(message) => return Err(Error::new(Kind::InvalidReplicaAssignment, message)),
         },
         (None, None) => {
-            let why = "no reassignment of this partition is under way";
-            return Err(Error::new(Kind::NothingMoves, why));
+            let message = "no reassignment of this partition is under way";
+            return Err(Error::new(Kind::NothingMoves, message));
         }
     };
-    if asked.nodes.is_some() {
+    if request.nodes.is_some() {
         check_assignments(image, std::slice::from_ref(nodes), nodes.len())?;
         image.check_cordons(
             nodes
                 .iter()
-                .filter(|node| !partition.target_nodes().contains(node) && !there.contains(node)),
+                .filter(|node| !partition.target_nodes().contains(node) && !current.contains(node)),
         )?;
     }
-    let drained = |node: &&NodeId| image.is_drained(**node) && !there.contains(node);
-    if let Some(node) = nodes.iter().find(drained) {
-        let why = format!("broker {node} is being drained, so it takes no new replicas");
-        return Err(Error::new(Kind::InvalidReplicaAssignment, why));
+    check_not_drained(image, nodes, &current)?;
+    if keep_factor && nodes.len() != current.len() {
+        let current_count = current.len();
+        let requested_count = nodes.len();
+        let message = format!("the partition has {current_count} replicas, and {requested_count} are requested");
+        return Err(Error::new(Kind::InvalidReplicationFactor, message));
     }
-    if keeps_count && nodes.len() != there.len() {
-        let have = there.len();
-        let want = nodes.len();
-        let why = format!("the partition has {have} replicas, and {want} are asked for");
-        return Err(Error::new(Kind::InvalidReplicationFactor, why));
-    }
-    let silent = nodes
+    let unreachable = nodes
         .iter()
         .find(|node| observed.unreachable.contains(node));
     if let Some(node) =
-        silent.filter(|_| asked.nodes.is_some() && !observed.reaches_majority(nodes))
+        unreachable.filter(|_| request.nodes.is_some() && !observed.reaches_majority(nodes))
     {
-        let why =
+        let message =
             format!("broker {node} can't be reached, and the others would be no quorum without it");
-        return Err(Error::new(Kind::InvalidReplicaAssignment, why));
+        return Err(Error::new(Kind::InvalidReplicaAssignment, message));
     }
-    let mut ids = image.next_replica();
-    let moving = toward(partition, nodes, MoveReason::Asked, &mut ids);
+    let mut next_id = image.next_replica();
+    let moving = toward(partition, nodes, MoveReason::Asked, &mut next_id);
     let record = moving.map(|moving| record(topic.id, partition, moving));
     if record.is_some() {
         check_level(image)?;
     }
-    let is_balanced = |moving: &Moving| moving.reason == MoveReason::Balance;
-    let is_named = asked.nodes.is_some() || partition.moving.as_deref().is_some_and(is_balanced);
-    let pinned = pin(image, topic).filter(|_| is_named);
+    // Without a pin, the planner could undo the assignment, or repeat the cancelled move.
+    let is_balancing = |moving: &Moving| moving.reason == MoveReason::Balance;
+    let should_pin = request.nodes.is_some() || partition.moving.as_deref().is_some_and(is_balancing);
+    let pinned = pin(image, topic).filter(|_| should_pin);
     Ok(record.into_iter().chain(pinned).collect())
 }
 
-pub(super) fn named<'a>(image: &'a Image, name: &str) -> Result<&'a Topic, Error> {
+/// Checks that no node of `target` is being drained, unless it is among the `current` replicas.
+fn check_not_drained(image: &Image, target: &[NodeId], current: &[NodeId]) -> Result<(), Error> {
+    let is_refused = |node: &&NodeId| image.is_drained(**node) && !current.contains(node);
+    if let Some(node) = target.iter().find(is_refused) {
+        let message = format!("broker {node} is being drained, so it takes no new replicas");
+        return Err(Error::new(Kind::InvalidReplicaAssignment, message));
+    }
+    Ok(())
+}
+
+/// Returns the topic with this name, or an `UnknownTopic` error.
+pub(super) fn named/*>require_topic*/<'a>(image: &'a Image, name: &str) -> Result<&'a Topic, Error> {
     let topic = image.topic_named(name);
     topic.ok_or_else(|| Error::new(Kind::UnknownTopic, format!("there is no topic {name}")))
 }
 
-pub(super) fn record(topic: TopicId, partition: &Partition, moving: Moving) -> Record {
+/// Returns the metadata record that starts or redirects the partition's move.
+pub(super) fn record/*>move_record*/(topic: TopicId, partition: &Partition, moving: Moving) -> Record {
     Record::Moving {
         topic,
         partition: partition.index,
@@ -115,10 +128,11 @@ pub(super) fn record(topic: TopicId, partition: &Partition, moving: Moving) -> R
     }
 }
 
-/// What brings a partition to these nodes; None if that is so already, or under way. A node that may have a
-/// replica keeps it: two of one group would be one too many. `next_id` is the next id of a replica that nobody has
-/// had.
-pub(super) fn toward(
+/// Returns the move that brings the partition to `nodes`, or `None` if that is already its target.
+///
+/// A node that may already have a replica keeps its replica id, because a node can't have two
+/// replicas of one group. New replicas take their ids from `next_id`.
+pub(super) fn toward/*>build_move*/(
     partition: &Partition,
     nodes: &[NodeId],
     reason: MoveReason,
@@ -128,14 +142,15 @@ pub(super) fn toward(
         return None;
     }
     let mut member = |node: &NodeId| {
-        let known = partition.members().find(|member| member.node == *node);
-        known.copied().unwrap_or_else(|| {
+        let existing = partition.members().find(|member| member.node == *node);
+        existing.copied().unwrap_or_else(|| {
             let id = *next_id;
             *next_id += 1;
             Member { node: *node, id }
         })
     };
     let target: Vec<Member> = nodes.iter().map(&mut member).collect();
+    // Remember the replicas of earlier targets, which may have become members already.
     let others = partition.members();
     let others = others.filter(|m| !target.contains(m) && !partition.replicas.contains(m));
     Some(Moving {
@@ -146,23 +161,26 @@ pub(super) fn toward(
     })
 }
 
-/// The record that ends a partition's move, once its group has these members and no others. None if they are not
-/// what the cluster wants now: the report is late, or repeated. `epoch` is of the move that the group has followed.
-pub fn plan_moved(
+/// Returns the record that completes a move, after the partition's leader has reported that its
+/// group has exactly these `replicas`.
+///
+/// `epoch` is that of the move which the group has followed. A late or repeated report, which
+/// doesn't match the current move, yields no record.
+pub fn plan_moved/*>plan_move_completion*/(
     image: &Image,
     topic: TopicId,
     partition: PartitionIndex,
     replicas: &[Member],
     epoch: u32,
 ) -> Vec<Record> {
-    let found = image.topic(topic).and_then(|t| t.partition(partition));
-    let Some(moving) = found.and_then(|partition| partition.moving.as_ref()) else {
+    let stored = image.topic(topic).and_then(|t| t.partition(partition));
+    let Some(moving) = stored.and_then(|partition| partition.moving.as_ref()) else {
         return Vec::new();
     };
-    let is_there = |member: &Member| replicas.contains(member);
+    let is_reported = |member: &Member| replicas.contains(member);
     if moving.epoch != epoch
         || moving.target.len() != replicas.len()
-        || !moving.target.iter().all(is_there)
+        || !moving.target.iter().all(is_reported)
     {
         return Vec::new();
     }

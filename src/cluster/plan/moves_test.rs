@@ -6,7 +6,7 @@ use super::*;
 use crate::testing::{apply, cluster, create, id, spec};
 use crate::{Change, NodeState, plan_replication_factor};
 
-const HEARD: Observed = Observed {
+const HEARD/*>HEALTHY*/: Observed = Observed {
     unreachable: BTreeSet::new(),
     lost: BTreeSet::new(),
     needed_voters: BTreeSet::new(),
@@ -50,7 +50,7 @@ fn a_move_ends_once_its_group_has_the_members_that_are_wanted_now() {
     };
     assert_eq!(change, moved);
     assert_eq!((image.moves().count(), image.next_replica()), (1, 72));
-    // A report of what was wanted before.
+    // A report of an earlier target is ignored.
     assert_eq!(plan_moved(&image, topic, index, &first, 1), []);
     assert_eq!(plan_moved(&image, topic, index, &target[..1], 1), []);
     let other = [target[1], target[0]];
@@ -69,14 +69,14 @@ fn a_move_ends_once_its_group_has_the_members_that_are_wanted_now() {
 
 #[track_caller]
 fn reassign(image: &mut Image, nodes: Option<&[i32]>) -> Moving {
-    let asked = asked(nodes);
-    let records = plan_reassign(image, &HEARD, &asked, false).unwrap();
+    let request = asked(nodes);
+    let records = plan_reassign(image, &HEARD, &request, false).unwrap();
     let _ = apply(image, &records);
     let partition = &image.topic(id(1)).unwrap().partitions()[0];
     *partition.moving.clone().expect("it moves")
 }
 
-fn asked(nodes: Option<&[i32]>) -> Reassignment {
+fn asked/*>reassignment*/(nodes: Option<&[i32]>) -> Reassignment {
     Reassignment {
         topic: "t".into(),
         partition: PartitionIndex(0),
@@ -85,19 +85,19 @@ fn asked(nodes: Option<&[i32]>) -> Reassignment {
 }
 
 #[test]
-fn a_node_keeps_its_replica_and_nobody_is_dropped_before_the_group_says_so() {
+fn a_node_keeps_its_replica_and_nobody_is_dropped_before_the_group_says_so/*>a_node_keeps_its_replica_and_none_is_dropped_before_the_group_confirms*/() {
     let mut image = cluster(4);
-    let mut wanted = spec("t", 1);
-    wanted.replication = 1;
-    let _ = create(&mut image, id(1), &wanted);
+    let mut new_topic = spec("t", 1);
+    new_topic.replication = 1;
+    let _ = create(&mut image, id(1), &new_topic);
     let first = image.topic(id(1)).unwrap().partitions()[0].replicas.clone();
-    let at = first[0].node.0;
-    let [b, c, d] = [(at + 1) % 4, (at + 2) % 4, (at + 3) % 4];
+    let a = first[0].node.0;
+    let [b, c, d] = [(a + 1) % 4, (a + 2) % 4, (a + 3) % 4];
     let next = image.next_replica();
-    let moving = reassign(&mut image, Some(&[b, at]));
+    let moving = reassign(&mut image, Some(&[b, a]));
     assert_eq!(moving.target, [member(b, next), first[0]]);
     assert_eq!(moving.others, []);
-    // Another target on the way: the first one may have made a member already.
+    // The target changes during the move. The first target may have added a member already.
     let moving = reassign(&mut image, Some(&[c, d]));
     assert_eq!(moving.target, [member(c, next + 1), member(d, next + 2)]);
     assert_eq!(moving.others, [member(b, next)]);
@@ -106,7 +106,7 @@ fn a_node_keeps_its_replica_and_nobody_is_dropped_before_the_group_says_so() {
     assert_eq!(moving.others.len(), 2);
     let moving = reassign(&mut image, None);
     assert_eq!((moving.target, moving.others.len()), (first, 3));
-    // Cancelled already.
+    // A second cancellation changes nothing.
     assert_eq!(
         plan_reassign(&image, &HEARD, &asked(None), false),
         Ok(Vec::new())
@@ -114,23 +114,23 @@ fn a_node_keeps_its_replica_and_nobody_is_dropped_before_the_group_says_so() {
 }
 
 #[test]
-fn what_nobody_can_have_is_refused() {
+fn what_nobody_can_have_is_refused/*>an_impossible_reassignment_is_refused*/() {
     let mut image = cluster(3);
     let _ = create(&mut image, id(1), &spec("t", 1));
-    let refused = |asked: &Reassignment, keeps_count, kind| {
-        let error = plan_reassign(&image, &HEARD, asked, keeps_count).unwrap_err();
+    let assert_refused = |request: &Reassignment, keep_factor, kind| {
+        let error = plan_reassign(&image, &HEARD, request, keep_factor).unwrap_err();
         assert_eq!(error.kind, kind, "{error}");
     };
-    refused(&asked(None), false, Kind::NothingMoves);
-    refused(&asked(Some(&[])), false, Kind::InvalidReplicaAssignment);
-    refused(&asked(Some(&[1, 1])), false, Kind::InvalidReplicaAssignment);
-    refused(&asked(Some(&[7])), false, Kind::InvalidReplicaAssignment);
-    refused(&asked(Some(&[0, 1])), true, Kind::InvalidReplicationFactor);
-    let mut none = asked(None);
-    none.partition = PartitionIndex(1);
-    refused(&none, false, Kind::UnknownTopic);
-    none.topic = "u".into();
-    refused(&none, false, Kind::UnknownTopic);
+    assert_refused(&asked(None), false, Kind::NothingMoves);
+    assert_refused(&asked(Some(&[])), false, Kind::InvalidReplicaAssignment);
+    assert_refused(&asked(Some(&[1, 1])), false, Kind::InvalidReplicaAssignment);
+    assert_refused(&asked(Some(&[7])), false, Kind::InvalidReplicaAssignment);
+    assert_refused(&asked(Some(&[0, 1])), true, Kind::InvalidReplicationFactor);
+    let mut unknown = asked(None);
+    unknown.partition = PartitionIndex(1);
+    assert_refused(&unknown, false, Kind::UnknownTopic);
+    unknown.topic = "u".into();
+    assert_refused(&unknown, false, Kind::UnknownTopic);
     assert_eq!(
         plan_replication_factor(&image, &HEARD, "t", 4)
             .unwrap_err()
@@ -151,37 +151,38 @@ fn a_topic_gets_more_replicas_and_fewer() {
             .collect::<Vec<_>>()
     };
     let before = leaders(&image);
-    for copies in [3, 4, 2, 2, 1] {
-        let records = plan_replication_factor(&image, &HEARD, "t", copies).unwrap();
+    for factor in [3, 4, 2, 2, 1] {
+        let records = plan_replication_factor(&image, &HEARD, "t", factor).unwrap();
         let _ = apply(&mut image, &records);
         let partitions = image.topic(id(1)).unwrap().partitions();
         assert!(
             partitions
                 .iter()
-                .all(|p| p.target().len() == usize::from(copies))
+                .all(|p| p.target().len() == usize::from(factor))
         );
         assert_eq!(leaders(&image), before);
-        let all = image.nodes().map(|node| image.load().of(node.id).replicas);
-        let all: Vec<u32> = all.collect();
-        assert!(all.iter().max().unwrap() - all.iter().min().unwrap() <= 3);
+        let counts = image.nodes().map(|node| image.load().of(node.id).replicas);
+        let counts: Vec<u32> = counts.collect();
+        assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 3);
     }
 }
 
-/// A group whose new members are no majority could never finish its change, nor elect anybody.
+/// A group without a reachable majority of its new members could neither finish the change nor
+/// elect a leader.
 #[test]
 fn a_partition_keeps_a_majority_that_is_there() {
     let mut image = cluster(3);
-    let mut wanted = spec("t", 6);
-    wanted.replication = 3;
-    let _ = create(&mut image, id(1), &wanted);
+    let mut new_topic = spec("t", 6);
+    new_topic.replication = 3;
+    let _ = create(&mut image, id(1), &new_topic);
     let lost = Observed {
         unreachable: [NodeId(2)].into(),
         ..HEARD
     };
-    let why = plan_reassign(&image, &lost, &asked(Some(&[2, 1])), false).unwrap_err();
-    assert!(why.message.contains("2 can't be reached"), "{why}");
+    let error = plan_reassign(&image, &lost, &asked(Some(&[2, 1])), false).unwrap_err();
+    assert!(error.message.contains("2 can't be reached"), "{error}");
     assert!(plan_reassign(&image, &lost, &asked(Some(&[2, 0, 1])), false).is_ok());
-    // The replicas on the lost node go, and not those that are there.
+    // The replicas on the unreachable node are the ones that are dropped.
     let records = plan_replication_factor(&image, &lost, "t", 2).unwrap();
     let _ = apply(&mut image, &records);
     let mut partitions = image.topic(id(1)).unwrap().partitions().iter();
@@ -190,8 +191,8 @@ fn a_partition_keeps_a_majority_that_is_there() {
         unreachable: [NodeId(0), NodeId(1)].into(),
         ..HEARD
     };
-    let why = plan_replication_factor(&image, &two_lost, "t", 3).unwrap_err();
-    assert!(why.message.contains("can be reached"), "{why}");
+    let error = plan_replication_factor(&image, &two_lost, "t", 3).unwrap_err();
+    assert!(error.message.contains("can be reached"), "{error}");
 }
 
 #[test]
@@ -211,14 +212,14 @@ fn partitions_that_are_added_while_a_topic_gets_more_replicas_have_as_many() {
     assert_eq!(added.replicas.len(), 3);
 }
 
-/// The cluster would plan it again within a second.
+/// The planner would start the move again within a second.
 #[test]
-fn what_would_come_again_is_not_cancelled() {
+fn what_would_come_again_is_not_cancelled/*>a_move_that_the_planner_would_repeat_is_not_cancelled*/() {
     let mut image = cluster(3);
     let _ = create(&mut image, id(1), &spec("t", 1));
-    let there = image.topic(id(1)).unwrap().partitions()[0].replicas.clone();
-    let node = there[0].node;
-    let other = NodeId((there[0].node.0 + 1) % 3);
+    let current = image.topic(id(1)).unwrap().partitions()[0].replicas.clone();
+    let node = current[0].node;
+    let other = NodeId((current[0].node.0 + 1) % 3);
     let moves = |reason| Moving {
         target: vec![member(other.0, 70)],
         others: Vec::new(),
@@ -235,9 +236,9 @@ fn what_would_come_again_is_not_cancelled() {
     };
     state(&mut image, NodeState::Draining);
     begin(&mut image, MoveReason::Drain);
-    let why = plan_reassign(&image, &HEARD, &asked(None), false).unwrap_err();
+    let error = plan_reassign(&image, &HEARD, &asked(None), false).unwrap_err();
     let advice = format!("corelog cluster undrain {node}");
-    assert!(why.message.contains(&advice), "{why}");
+    assert!(error.message.contains(&advice), "{error}");
     state(&mut image, NodeState::Active);
     assert_eq!(
         plan_reassign(&image, &HEARD, &asked(None), false)
@@ -245,7 +246,7 @@ fn what_would_come_again_is_not_cancelled() {
             .len(),
         1
     );
-    // The topic isn't balanced any more.
+    // Cancelling a balancing move also pins the topic.
     begin(&mut image, MoveReason::Balance);
     assert_eq!(
         plan_reassign(&image, &HEARD, &asked(None), false)

@@ -1,4 +1,7 @@
-//! The facts about pairs of clusters change: on request, and together with the topics.
+//! Plans changes to the stored state of mirrored cluster pairs: topic patterns, exclusions, and the
+//! source's settings.
+//!
+//! This state changes on request, and as a side effect of changes to topics.
 
 use corelog_base::{
     CollectTree, Exclusion, PairChange, PairPattern, Role, SettingsUpdate, SourceSetting,
@@ -13,14 +16,18 @@ use crate::config::Configs;
 use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, Record};
 use crate::{Error, Image, Kind, Topic, check_topic_name};
 
-/// The size of all patterns with their findings. One response lists them.
+/// The most bytes that all mirror patterns and their unmirrored topics may take, so that one
+/// response can list them.
 pub const PAIR_PATTERNS_BYTES_MAX: usize = 2 << 20;
-/// What a pattern or a finding counts beside its texts.
-const ENTRY_BYTES: usize = 100;
+/// The bytes that each pattern or unmirrored topic counts in addition to its strings.
+const ENTRY_BYTES/*>ENTRY_OVERHEAD_BYTES*/: usize = 100;
+/// The most topics that can be excluded from mirroring.
 const EXCLUSIONS_MAX: usize = 50_000;
 
+/// Checks that the cluster's feature level supports stored mirror patterns and exclusions.
+///
 /// # Errors
-/// `LevelTooLow` while a node may run a version that stores no such facts.
+/// `LevelTooLow` while a node may run a release that doesn't store them.
 pub fn check_pair_level(image: &Image) -> Result<(), Error> {
     require_level(
         image,
@@ -29,7 +36,9 @@ pub fn check_pair_level(image: &Image) -> Result<(), Error> {
     )
 }
 
-pub(super) fn plan_pair(image: &Image, change: &PairChange) -> Result<Vec<Record>, Error> {
+/// Returns the records for a change of mirror patterns, exclusions or source settings, or none if
+/// it is already in effect.
+pub(super) fn plan_pair/*>plan_pair_change*/(image: &Image, change: &PairChange) -> Result<Vec<Record>, Error> {
     check_pair_level(image)?;
     let is_new = match change {
         PairChange::SetPattern(pattern, unmirrored) => {
@@ -47,9 +56,11 @@ pub(super) fn plan_pair(image: &Image, change: &PairChange) -> Result<Vec<Record
     Ok(Vec::from_iter(is_new.then(|| Record::Pair(change.clone()))))
 }
 
-/// The record that keeps a deleted topic from being mirrored again. A deletion frees disk space,
-/// so it goes ahead without this record if the list is full.
-pub(super) fn exclude_deleted(image: &Image, topic: &Topic) -> Option<Record> {
+/// Returns the record that keeps a deleted topic from being mirrored again.
+///
+/// A deletion frees disk space, so it proceeds without this record if the list of exclusions is
+/// full.
+pub(super) fn exclude_deleted/*>exclude_deleted_topic*/(image: &Image, topic: &Topic) -> Option<Record> {
     let target = topic.mirror()?;
     let exclusion = match target.role {
         Role::Writable => Exclusion::PromotedDeleted(target.source),
@@ -60,37 +71,40 @@ pub(super) fn exclude_deleted(image: &Image, topic: &Topic) -> Option<Record> {
         .then(|| Record::Pair(PairChange::Exclude(topic.name.clone(), exclusion)))
 }
 
-/// The record that ends the exclusion and the findings of a topic which gets a target.
+/// Returns the record that clears a topic's exclusion and its reports as unmirrored, when the topic
+/// gets a mirror target.
 pub(super) fn end_exclusion(image: &Image, name: &str) -> Option<Record> {
     let is_excluded = image.mirror_exclusions().contains_key(name);
-    let is_reported = image.unmirrored_topics().any(|one| one.topic == name);
+    let is_reported = image.unmirrored_topics().any(|unmirrored| unmirrored.topic == name);
     (is_excluded || is_reported).then(|| Record::Pair(PairChange::Include(name.to_owned())))
 }
 
-/// The record that notes which settings a client has chosen. `wanted` has all of the topic's
-/// settings after the request, and `named` the changes that count even if a value stays.
+/// Returns the record that tracks which of a topic's mirrored settings a client has chosen itself.
 ///
-/// On a mirror, a chosen retention overrides the source's. On any other topic, a chosen value is
-/// no longer a safeguard from its time as a mirror, so the way back follows it.
-pub(super) fn note_chosen_settings(
+/// `desired` has all of the topic's settings after the request. The `explicit` changes count as
+/// chosen even if their value stays.
+///
+/// On a mirror, a chosen retention overrides the source's. On any other topic, a chosen value is no
+/// longer a safeguard from its time as a mirror, so reverse mirroring follows it.
+pub(super) fn note_chosen_settings/*>record_chosen_settings*/(
     topic: &Topic,
-    wanted: &Configs,
-    named: &[ConfigChange],
+    desired: &Configs,
+    explicit: &[ConfigChange],
 ) -> Option<Record> {
     let is_chosen = |key: &str| {
-        topic.configs().get(key) != wanted.get(key) || named.iter().any(|one| one.name == key)
+        topic.configs().get(key) != desired.get(key) || explicit.iter().any(|change| change.name == key)
     };
     let mut settings = topic.source_settings().clone();
     if topic.is_mirror() {
         for key in SourceSetting::RETENTION_KEYS {
             if let Some(source) = settings.get_mut(key).filter(|_| is_chosen(key)) {
-                source.is_overridden = wanted.get(key).is_some_and(|own| *own != source.value);
+                source.is_overridden = desired.get(key).is_some_and(|value| *value != source.value);
             }
         }
     } else {
-        settings.retain(|key, _| wanted.contains_key(key));
+        settings.retain(|key, _| desired.contains_key(key));
         for (key, source) in settings.iter_mut().filter(|(key, _)| is_chosen(key)) {
-            *source = followed_setting(&wanted[key]);
+            *source = followed_setting(&desired[key]);
         }
     }
     store_source_settings(topic, settings)
@@ -106,7 +120,8 @@ pub(super) fn check_mirror_compaction(image: &Image, records: &[Record]) -> Resu
             && let Some(Some(policy)) = changed.changes.get(POLICY)
             && policy.contains("compact")
             && let Some(topic) = image.topic(id).filter(|topic| topic.is_mirror())
-            // The mirror process of 0.3.0 stores none, and follows with a client's request.
+            // The mirror process of 0.3.0 stores no source settings, and applies them with an
+            // ordinary client request.
             && !topic.source_settings().is_empty()
             // The source's policy is stored only while it differs from the mirror's.
             && let stored = topic.source_settings().get(POLICY).map(|source| &source.value)
@@ -124,8 +139,10 @@ pub(super) fn check_mirror_compaction(image: &Image, records: &[Record]) -> Resu
     Ok(())
 }
 
-/// The records that give a mirror its source's retention where its own is shorter. They go with
-/// each promotion and failover: the topic then has the only replicas of its new records.
+/// Returns the records that give a mirror its source's retention where its own is shorter.
+///
+/// They accompany each promotion and failover, after which the topic has the only replicas of its
+/// new records.
 pub(super) fn restore_retention(topic: &Topic) -> Vec<Record> {
     let mut settings = topic.source_settings().clone();
     for (key, value) in topic.shortened_retention() {
@@ -143,20 +160,24 @@ pub(super) fn restore_retention(topic: &Topic) -> Vec<Record> {
     vec![restored, stored]
 }
 
-fn follow_settings(image: &Image, update: &SettingsUpdate) -> Result<Vec<Record>, Error> {
+/// Returns the records that apply the source topic's settings to its mirror, except those that a
+/// client has overridden.
+///
+/// Fails with `Conflict` if the topic's mirror target has changed since the update was made.
+fn follow_settings/*>plan_follow_settings*/(image: &Image, update: &SettingsUpdate) -> Result<Vec<Record>, Error> {
     let expected = Some((Role::Mirror, update.source, update.revision));
     let topic = image.topic_named(&update.topic).filter(|topic| {
         topic
             .mirror()
-            .map(|has| (has.role, has.source, has.revision))
+            .map(|target| (target.role, target.source, target.revision))
             == expected
     });
     let Some(topic) = topic else {
-        let why = format!(
+        let message = format!(
             "a command has changed the mirroring of topic {}",
             update.topic
         );
-        return Err(Error::new(Kind::Conflict, why));
+        return Err(Error::new(Kind::Conflict, message));
     };
     let stays_overridden = |key: &str| {
         let stored = topic.source_settings().get(key);
@@ -183,12 +204,13 @@ fn follow_settings(image: &Image, update: &SettingsUpdate) -> Result<Vec<Record>
     }));
     let resource = ConfigResource::Topic(update.topic.clone());
     let mut records = plan_config_records(image, &resource, &changes, false)?;
-    // No operator has chosen these values.
+    // Drop the record that would mark these values as chosen by a client.
     records.retain(|record| !matches!(record, Record::Pair(_)));
     records.extend(store_source_settings(topic, settings));
     Ok(records)
 }
 
+/// Returns the state of a setting whose `value` is the same on the source and the mirror.
 fn followed_setting(value: &str) -> SourceSetting {
     SourceSetting {
         value: value.to_owned(),
@@ -197,8 +219,9 @@ fn followed_setting(value: &str) -> SourceSetting {
     }
 }
 
-/// None if the topic has these already.
-fn store_source_settings(topic: &Topic, source_settings: SourceSettings) -> Option<Record> {
+/// Returns the record that stores the source's settings for the topic, or `None` if they are
+/// unchanged.
+fn store_source_settings/*>source_settings_record*/(topic: &Topic, source_settings: SourceSettings) -> Option<Record> {
     (source_settings != *topic.source_settings()).then(|| {
         Record::Pair(PairChange::FollowSettings(SettingsUpdate {
             topic: topic.name.clone(),
@@ -208,6 +231,7 @@ fn store_source_settings(topic: &Topic, source_settings: SourceSettings) -> Opti
     })
 }
 
+/// Checks that all patterns stay within [`PAIR_PATTERNS_BYTES_MAX`] if this one is stored.
 fn check_pattern_fits(
     image: &Image,
     pattern: &PairPattern,
@@ -218,32 +242,34 @@ fn check_pattern_fits(
         .iter()
         .filter(|(other, _)| *other != pattern);
     let others_bytes: usize = others
-        .map(|(other, found)| pattern_bytes(other, found))
+        .map(|(other, topics)| pattern_bytes(other, topics))
         .sum();
     if others_bytes + pattern_bytes(pattern, unmirrored) <= PAIR_PATTERNS_BYTES_MAX {
         return Ok(());
     }
-    let why = format!(
+    let message = format!(
         "the patterns of all mirrors may take {PAIR_PATTERNS_BYTES_MAX} bytes: remove unused ones \
          with `corelog mirror exclude`"
     );
-    Err(Error::new(Kind::InvalidRequest, why))
+    Err(Error::new(Kind::InvalidRequest, message))
 }
 
+/// Returns the bytes that a pattern and its unmirrored topics count against the limit.
 fn pattern_bytes(pattern: &PairPattern, unmirrored: &[UnmirroredTopic]) -> usize {
     let findings = (unmirrored.iter())
-        .map(|one| ENTRY_BYTES + one.topic.len() + one.message.len() + one.remedy.len());
+        .map(|entry| ENTRY_BYTES + entry.topic.len() + entry.message.len() + entry.remedy.len());
     ENTRY_BYTES + pattern.source_cluster.len() + pattern.pattern.len() + findings.sum::<usize>()
 }
 
+/// Checks that `name` is a valid topic name, and that the list of exclusions has space for it.
 fn check_exclusion(image: &Image, name: &str) -> Result<(), Error> {
     check_topic_name(name)?;
     let exclusions = image.mirror_exclusions();
     if exclusions.len() < EXCLUSIONS_MAX || exclusions.contains_key(name) {
         return Ok(());
     }
-    let why = format!("at most {EXCLUSIONS_MAX} topics can be excluded from mirroring");
-    Err(Error::new(Kind::InvalidRequest, why))
+    let message = format!("at most {EXCLUSIONS_MAX} topics can be excluded from mirroring");
+    Err(Error::new(Kind::InvalidRequest, message))
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ fn commit(image: &mut Image, records: Result<Vec<Record>, Error>) -> Result<(), 
     Ok(())
 }
 
-fn ask(image: &mut Image, request: MirrorRequest) -> Result<(), Kind> {
+fn ask/*>submit*/(image: &mut Image, request: MirrorRequest) -> Result<(), Kind> {
     let records = plan_mirror(image, &Observed::default(), &request, id(1));
     commit(image, records)
 }

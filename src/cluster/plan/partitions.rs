@@ -1,4 +1,4 @@
-//! A topic gets more partitions.
+//! Plans the addition of partitions to a topic (CreatePartitions).
 
 use corelog_base::NodeId;
 
@@ -9,27 +9,28 @@ use crate::placement::Placer;
 use crate::record::Record;
 use crate::{Error, Image, Kind, is_internal};
 
-/// More partitions for a topic.
+/// A request to add partitions to a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewPartitions {
     pub topic: String,
-    /// How many there shall be in all.
+    /// The topic's number of partitions afterwards, including the existing ones.
     pub total: i32,
-    /// The nodes of each new partition's replicas; empty lets the cluster place them.
+    /// The replica nodes of each new partition. If empty, the cluster chooses them.
     pub assignments: Vec<Vec<NodeId>>,
 }
 
-/// The records that add partitions; they have as many replicas as the topic's first one.
+/// Returns the records that add partitions to a topic. Each gets as many replicas as the topic's
+/// first partition.
 ///
 /// # Errors
-/// `UnknownTopic`, `InvalidTopic` for one of the broker's own, `InvalidPartitions`,
+/// `UnknownTopic`, `InvalidTopic` for an internal topic, `InvalidPartitions`,
 /// `InvalidReplicaAssignment`, `InvalidReplicationFactor`, `PolicyViolation`.
 pub fn plan_add_partitions(
     image: &Image,
     observed: &Observed,
-    asked: &NewPartitions,
+    request: &NewPartitions,
 ) -> Result<Vec<Record>, Error> {
-    let name = &asked.topic;
+    let name = &request.topic;
     let Some(topic) = image.topic_named(name) else {
         return Err(Error::new(
             Kind::UnknownTopic,
@@ -37,46 +38,46 @@ pub fn plan_add_partitions(
         ));
     };
     if is_internal(name) {
-        let why = format!("what {name} holds is found by its number of partitions: it stays");
-        return Err(Error::new(Kind::InvalidTopic, why));
+        let message = format!("internal topic {name} can't grow: its keys are located by its number of partitions");
+        return Err(Error::new(Kind::InvalidTopic, message));
     }
-    let have = topic.partition_count();
-    let total = u32::try_from(asked.total).unwrap_or(0);
-    if total <= have {
-        let why = format!(
-            "topic {name} has {have} partitions: {} is no increase",
-            asked.total
+    let current = topic.partition_count();
+    let total = u32::try_from(request.total).unwrap_or(0);
+    if total <= current {
+        let message = format!(
+            "topic {name} has {current} partitions: {} is no increase",
+            request.total
         );
-        return Err(Error::new(Kind::InvalidPartitions, why));
+        return Err(Error::new(Kind::InvalidPartitions, message));
     }
-    check_count(image, name, have, total - have)?;
+    check_count(image, name, current, total - current)?;
     let mut placer = Placer::new(image, observed, topic.partitions());
-    let placed = if asked.assignments.is_empty() {
-        placer.spread(total, total - have, topic.replication())?
+    let placed = if request.assignments.is_empty() {
+        placer.spread(total, total - current, topic.replication())?
     } else {
-        let given = asked.assignments.len();
-        if u32::try_from(given).ok() != Some(total - have) {
-            let new = total - have;
-            let why = format!("{new} new partitions need as many assignments, not {given}");
-            return Err(Error::new(Kind::InvalidReplicaAssignment, why));
+        let given = request.assignments.len();
+        if u32::try_from(given).ok() != Some(total - current) {
+            let new = total - current;
+            let message = format!("{new} new partitions need as many assignments, not {given}");
+            return Err(Error::new(Kind::InvalidReplicaAssignment, message));
         }
-        check_assignments(image, &asked.assignments, topic.replication())?;
-        image.check_cordons(asked.assignments.iter().flatten())?;
-        check_reachable(observed, &asked.assignments)?;
-        let nodes = asked.assignments.iter();
+        check_assignments(image, &request.assignments, topic.replication())?;
+        image.check_cordons(request.assignments.iter().flatten())?;
+        check_reachable(observed, &request.assignments)?;
+        let nodes = request.assignments.iter();
         nodes.map(|nodes| placer.assign(nodes)).collect()
     };
-    let (partitions, later) = begin(
+    let (partitions, moves) = begin(
         image,
         observed,
-        (topic.id, have),
+        topic.id, current,
         placed,
-        why_there(&asked.assignments),
+        why_there(&request.assignments),
     );
     let added = Record::PartitionsAdded {
         topic: topic.id,
         partitions,
     };
-    let pinned = pin(image, topic).filter(|_| !asked.assignments.is_empty());
-    Ok([added].into_iter().chain(later).chain(pinned).collect())
+    let pinned = pin(image, topic).filter(|_| !request.assignments.is_empty());
+    Ok([added].into_iter().chain(moves).chain(pinned).collect())
 }

@@ -1,20 +1,21 @@
-//! A topic is *pinned* once somebody has named nodes for its partitions. The planner then leaves its replicas there,
-//! unless their node is drained.
+//! A topic is *pinned* once a client has assigned nodes to its partitions. The planner then leaves
+//! its replicas there, unless their node is drained.
 //!
-//! A pin is no setting of the topic, because tools compare a topic's settings with their files and copy them to other
-//! clusters. Below level 5 it has to be one, because older nodes know no other way.
+//! A pin is not a topic setting, because tools compare those with their files and copy them to
+//! other clusters. Below feature level 5 it must be one, because older nodes support nothing else.
 
 use super::configs::{ConfigChange, ConfigOperation};
 use crate::config::BALANCE;
 use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, Record};
 use crate::{Image, Topic};
 
-pub(super) fn has_pins(image: &Image) -> bool {
+/// Returns whether the feature level allows a pin to be stored as a record of its own.
+pub(super) fn has_pins/*>supports_pin_records*/(image: &Image) -> bool {
     image.level() >= LEVEL_OF_SAFETY_RULES
 }
 
-/// The record that pins a topic; none if it doesn't move by itself anyway.
-pub(super) fn pin(image: &Image, topic: &Topic) -> Option<Record> {
+/// Returns the record that exempts a topic from balancing, or `None` if it is already exempt.
+pub(super) fn pin/*>plan_pin*/(image: &Image, topic: &Topic) -> Option<Record> {
     topic.is_balanced().then(|| {
         if has_pins(image) {
             Record::TopicPinned {
@@ -30,9 +31,11 @@ pub(super) fn pin(image: &Image, topic: &Topic) -> Option<Record> {
     })
 }
 
-/// The record that ends a pin, if these changes set `corelog.balance.enable` or delete it: that setting decides from
-/// then on. A tool that `replaces` all settings repeats the stored value without meaning anything by it.
-pub(super) fn unpin(topic: &Topic, changes: &[ConfigChange], replaces: bool) -> Option<Record> {
+/// Returns the record that ends a pin if `changes` set or delete `corelog.balance.enable`. That
+/// setting decides from then on.
+///
+/// A request that `replaces` all settings and only repeats the stored value keeps the pin.
+pub(super) fn unpin/*>plan_unpin*/(topic: &Topic, changes: &[ConfigChange], replaces: bool) -> Option<Record> {
     let change = changes.iter().find(|change| change.name == BALANCE)?;
     let stored = topic.configs().get(BALANCE);
     let repeats = change.operation == ConfigOperation::Set && change.value.as_ref() == stored;

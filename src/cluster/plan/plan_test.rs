@@ -1,4 +1,5 @@
-// Over 500 lines because each rule of each plan has its test here.
+//! Tests the rules for requests about topics, configurations and nodes.
+
 use std::sync::Arc;
 
 use corelog_base::{NodeId, PartitionIndex, TopicId};
@@ -7,41 +8,41 @@ use super::*;
 use crate::testing::{apply, cluster, create, id, node, set, spec, voter};
 use crate::{ClusterId, ConfigScope, Image, Kind, Local, Record, ShareStart};
 
-/// All nodes are heard.
+/// Plans a topic while all nodes are reachable.
 fn plan_create_topic(image: &Image, spec: &TopicSpec, id: TopicId) -> Plan {
     super::plan_create_topic(image, &crate::Observed::default(), spec, id)
 }
 
-fn plan_add_partitions(image: &Image, more: &NewPartitions) -> Plan {
-    super::plan_add_partitions(image, &crate::Observed::default(), more)
+fn plan_add_partitions(image: &Image, request: &NewPartitions) -> Plan {
+    super::plan_add_partitions(image, &crate::Observed::default(), request)
 }
 
-type Plan = Result<Vec<Record>, crate::Error>;
+type Plan/*>PlanResult*/ = Result<Vec<Record>, crate::Error>;
 
-/// A plan is refused, with a kind and words that name what is wrong.
+/// Asserts that the plan has failed with this kind, and a message that contains `fragment`.
 #[track_caller]
-fn refused<T: std::fmt::Debug>(plan: Result<T, crate::Error>, kind: Kind, says: &str) {
+fn refused/*>assert_refused*/<T: std::fmt::Debug>(plan: Result<T, crate::Error>, kind: Kind, fragment: &str) {
     let error = plan.unwrap_err();
     assert_eq!(error.kind, kind, "{error}");
-    assert!(error.message.contains(says), "{error}");
+    assert!(error.message.contains(fragment), "{error}");
 }
 
-fn nodes(all: &[i32]) -> Vec<NodeId> {
-    all.iter().copied().map(NodeId).collect()
+fn nodes(ids: &[i32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
 }
 
-/// The nodes of each partition of the one topic that the records make or extend.
+/// Returns the index and the nodes of each partition that the records create.
 fn placed(records: &[Record]) -> Vec<(i32, Vec<i32>)> {
     let partitions = match records {
         [Record::TopicCreated(created), ..] => &created.partitions,
         [Record::PartitionsAdded { partitions, .. }, ..] => partitions,
         other => panic!("{other:?}"),
     };
-    let of = |p: &crate::Partition| (p.index.0, p.replicas.iter().map(|r| r.node.0).collect());
-    partitions.iter().map(of).collect()
+    let describe = |p: &crate::Partition| (p.index.0, p.replicas.iter().map(|r| r.node.0).collect());
+    partitions.iter().map(describe).collect()
 }
 
-/// An image of a node whose file says these.
+/// Returns the image of a node with these values in its configuration file.
 fn with_file(pairs: &[(&str, &str)]) -> Image {
     let mut local = Local::new(NodeId(0));
     for (name, value) in pairs {
@@ -64,7 +65,7 @@ fn a_topic_takes_the_brokers_defaults() {
 fn names_that_are_illegal_taken_or_collide_are_refused() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("a.b", 1));
-    for (name, kind, says) in [
+    for (name, kind, fragment) in [
         ("", Kind::InvalidTopic, "empty"),
         ("a b", Kind::InvalidTopic, "' '"),
         ("a.b", Kind::TopicExists, "a.b"),
@@ -74,7 +75,7 @@ fn names_that_are_illegal_taken_or_collide_are_refused() {
             "collides with the existing topic a.b",
         ),
     ] {
-        refused(plan_create_topic(&image, &spec(name, 1), id(2)), kind, says);
+        refused(plan_create_topic(&image, &spec(name, 1), id(2)), kind, fragment);
     }
 }
 
@@ -87,11 +88,11 @@ fn counts_are_positive_and_bounded() {
     }
     let most = plan_create_topic(&image, &spec("t", 50_000), id(1)).unwrap();
     assert_eq!(placed(&most).len(), 50_000);
-    for (replication, says) in [(0, "positive"), (-2, "positive"), (3, "there are 2")] {
-        let mut wanted = spec("t", 1);
-        wanted.replication = replication;
-        let plan = plan_create_topic(&image, &wanted, id(1));
-        refused(plan, Kind::InvalidReplicationFactor, says);
+    for (replication, fragment) in [(0, "positive"), (-2, "positive"), (3, "there are 2")] {
+        let mut new_topic = spec("t", 1);
+        new_topic.replication = replication;
+        let plan = plan_create_topic(&image, &new_topic, id(1));
+        refused(plan, Kind::InvalidReplicationFactor, fragment);
     }
 }
 
@@ -105,13 +106,13 @@ fn the_cluster_has_a_bound_too() {
     let plan = plan_create_topic(&image, &spec("one", 1), id(99));
     refused(plan, Kind::PolicyViolation, "500000");
     let _ = image.apply(&Record::TopicDeleted(id(0)));
-    let more = NewPartitions {
+    let request = NewPartitions {
         topic: "t1".into(),
         total: 50_001,
         assignments: Vec::new(),
     };
     refused(
-        plan_add_partitions(&image, &more),
+        plan_add_partitions(&image, &request),
         Kind::InvalidPartitions,
         "50000",
     );
@@ -122,17 +123,17 @@ fn the_cluster_has_a_bound_too() {
 fn assignments_are_taken_as_they_are_or_refused() {
     let image = cluster(3);
     let plan = |partitions, replication, assignments: &[(i32, &[i32])]| {
-        let wanted = TopicSpec {
+        let new_topic = TopicSpec {
             name: "t".into(),
             partitions,
             replication,
             assignments: assignments
                 .iter()
-                .map(|(index, all)| (PartitionIndex(*index), nodes(all)))
+                .map(|(index, ids)| (PartitionIndex(*index), nodes(ids)))
                 .collect(),
             configs: Vec::new(),
         };
-        plan_create_topic(&image, &wanted, id(1))
+        plan_create_topic(&image, &new_topic, id(1))
     };
     let records = plan(-1, -1, &[(1, &[2, 0]), (0, &[1, 2])]).unwrap();
     assert_eq!(placed(&records), [(0, vec![1, 2]), (1, vec![2, 0])]);
@@ -147,11 +148,11 @@ fn assignments_are_taken_as_they_are_or_refused() {
         (&[(0, &[7])], "broker 7 is not registered"),
         (&[(0, &[1, 1])], "twice"),
     ];
-    for (assignments, says) in bad {
+    for (assignments, fragment) in bad {
         refused(
             plan(-1, -1, assignments),
             Kind::InvalidReplicaAssignment,
-            says,
+            fragment,
         );
     }
 }
@@ -160,18 +161,18 @@ fn assignments_are_taken_as_they_are_or_refused() {
 fn configurations_of_a_new_topic_are_checked() {
     let image = cluster(1);
     let plan = |configs: &[(&str, Option<&str>)]| {
-        let mut wanted = spec("t", 1);
+        let mut new_topic = spec("t", 1);
         let owned =
             |(name, value): &(&str, Option<&str>)| ((*name).to_owned(), value.map(str::to_owned));
-        wanted.configs = configs.iter().map(owned).collect();
-        plan_create_topic(&image, &wanted, id(1))
+        new_topic.configs = configs.iter().map(owned).collect();
+        plan_create_topic(&image, &new_topic, id(1))
     };
     let good = plan(&[("cleanup.policy", Some(" compact , delete "))]).unwrap();
     let [Record::TopicCreated(created)] = &good[..] else {
         panic!("{good:?}");
     };
     assert_eq!(created.configs["cleanup.policy"], "compact,delete");
-    for (configs, kind, says) in [
+    for (configs, kind, fragment) in [
         (
             &[("retention.mss", Some("1"))][..],
             Kind::InvalidConfig,
@@ -193,23 +194,23 @@ fn configurations_of_a_new_topic_are_checked() {
             "twice",
         ),
     ] {
-        refused(plan(configs), kind, says);
+        refused(plan(configs), kind, fragment);
     }
 }
 
 #[test]
 fn partitions_are_added_where_the_topic_ends() {
     let mut image = cluster(3);
-    let mut wanted = spec("t", 2);
-    wanted.replication = 2;
-    let _ = create(&mut image, id(1), &wanted);
+    let mut new_topic = spec("t", 2);
+    new_topic.replication = 2;
+    let _ = create(&mut image, id(1), &new_topic);
     let plan = |topic: &str, total, assignments: &[&[i32]]| {
-        let more = NewPartitions {
+        let request = NewPartitions {
             topic: topic.into(),
             total,
-            assignments: assignments.iter().map(|all| nodes(all)).collect(),
+            assignments: assignments.iter().map(|ids| nodes(ids)).collect(),
         };
-        plan_add_partitions(&image, &more)
+        plan_add_partitions(&image, &request)
     };
     let added = placed(&plan("t", 5, &[]).unwrap());
     let indexes: Vec<i32> = added.iter().map(|(index, _)| *index).collect();
@@ -217,7 +218,7 @@ fn partitions_are_added_where_the_topic_ends() {
     assert!(added.iter().all(|(_, replicas)| replicas.len() == 2));
     let given = plan("t", 3, &[&[2, 1]]).unwrap();
     assert_eq!(placed(&given), [(2, vec![2, 1])]);
-    // They stay where somebody wants them.
+    // An explicit assignment pins the topic.
     assert!(
         matches!(
             given[..],
@@ -261,12 +262,12 @@ fn the_brokers_own_topics_keep_their_partitions() {
     ];
     for (name, n) in names.into_iter().zip(1..) {
         let _ = create(&mut image, id(n), &spec(name, 50));
-        let more = NewPartitions {
+        let request = NewPartitions {
             topic: name.into(),
             total: 51,
             assignments: Vec::new(),
         };
-        refused(plan_add_partitions(&image, &more), Kind::InvalidTopic, name);
+        refused(plan_add_partitions(&image, &request), Kind::InvalidTopic, name);
     }
 }
 
@@ -300,7 +301,7 @@ fn change(name: &str, operation: ConfigOperation, value: Option<&str>) -> Config
     }
 }
 
-/// What one record changes; empty if there is none.
+/// Returns the changed values of the only record, or nothing if there is no record.
 fn changed(records: &[Record]) -> Vec<(String, Option<String>)> {
     match records {
         [] => Vec::new(),
@@ -309,15 +310,15 @@ fn changed(records: &[Record]) -> Vec<(String, Option<String>)> {
     }
 }
 
-/// Many clients send all that they know of when they change one configuration.
+/// Many clients resend all keys that they know when they change one.
 #[test]
-fn partitions_stay_where_they_were_placed_though_nobody_names_that() {
+fn partitions_stay_where_they_were_placed_though_nobody_names_that/*>replacing_all_configs_keeps_the_balance_setting*/() {
     use ConfigOperation::Set;
     let mut image = cluster(1);
-    let mut wanted = spec("t", 1);
+    let mut new_topic = spec("t", 1);
     let balance = "corelog.balance.enable";
-    wanted.configs.push((balance.into(), Some("false".into())));
-    let _ = create(&mut image, id(1), &wanted);
+    new_topic.configs.push((balance.into(), Some("false".into())));
+    let _ = create(&mut image, id(1), &new_topic);
     let topic = ConfigResource::Topic("t".into());
     let plan = |name: &str, value: &str| {
         let changes = [change(name, Set, Some(value))];
@@ -332,11 +333,11 @@ fn partitions_stay_where_they_were_placed_though_nobody_names_that() {
 fn configurations_change_and_only_what_differs_is_written() {
     use ConfigOperation::{Append, Delete, Set, Subtract};
     let mut image = cluster(1);
-    let mut wanted = spec("t", 1);
-    wanted
+    let mut new_topic = spec("t", 1);
+    new_topic
         .configs
         .push(("retention.ms".into(), Some("5".into())));
-    let _ = create(&mut image, id(1), &wanted);
+    let _ = create(&mut image, id(1), &new_topic);
     let topic = ConfigResource::Topic("t".into());
     let plan = |changes: &[ConfigChange], replace| {
         changed(&plan_configs(&image, &topic, changes, replace).unwrap())
@@ -352,7 +353,7 @@ fn configurations_change_and_only_what_differs_is_written() {
         plan(&[change("retention.ms", Delete, None)], false),
         [none("retention.ms")]
     );
-    // What was never set is not removed, and a list begins with its default.
+    // Deleting an unset key changes nothing, and a list starts from its default.
     assert_eq!(plan(&[change("segment.ms", Delete, None)], false), []);
     assert_eq!(
         plan(&[change("cleanup.policy", Append, Some("compact"))], false),
@@ -362,20 +363,20 @@ fn configurations_change_and_only_what_differs_is_written() {
         plan(&[change("cleanup.policy", Subtract, Some("delete"))], false),
         [some("cleanup.policy", "")]
     );
-    // Tools remove what another cluster has.
+    // Tools delete keys that only another cluster has.
     assert_eq!(plan(&[change("no.such.name", Delete, None)], false), []);
-    // With `replace`, what is not named goes.
+    // With `replace`, all other keys are removed.
     assert_eq!(
         plan(&[change("segment.ms", Set, Some("9"))], true),
         [none("retention.ms"), some("segment.ms", "9")]
     );
-    let refuse = |changes: &[ConfigChange], kind, says| {
-        refused(plan_configs(&image, &topic, changes, false), kind, says);
+    let refuse = |changes: &[ConfigChange], kind, fragment| {
+        refused(plan_configs(&image, &topic, changes, false), kind, fragment);
     };
     let wrong = [set("cleanup.policy", "remove")];
     refuse(&wrong, Kind::InvalidConfig, "cleanup.policy");
     let no_list = [change("retention.ms", Append, Some("5"))];
-    refuse(&no_list, Kind::InvalidConfig, "no list");
+    refuse(&no_list, Kind::InvalidConfig, "not a list");
     let twice = [set("retention.ms", "1"), set("retention.ms", "2")];
     refuse(&twice, Kind::InvalidRequest, "twice");
     let no_value = [change("retention.ms", Set, None)];
@@ -421,7 +422,7 @@ fn configurations_of_groups_stay_within_what_brokers_permit() {
 }
 
 #[test]
-fn configurations_of_brokers_say_what_can_be_changed_how() {
+fn configurations_of_brokers_say_what_can_be_changed_how/*>a_refused_broker_config_explains_how_to_change_it*/() {
     let image = cluster(1);
     let broker = ConfigResource::Broker(NodeId(0));
     let plan = |resource: &ConfigResource, name: &str, value: &str| {
@@ -486,14 +487,14 @@ fn configurations_that_contradict_each_other_are_refused() {
     }
     let least = "min.compaction.lag.ms";
     let most = "max.compaction.lag.ms";
-    let mut wanted = spec("t", 1);
-    wanted.configs = [(least, "10"), (most, "9")]
+    let mut new_topic = spec("t", 1);
+    new_topic.configs = [(least, "10"), (most, "9")]
         .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
         .to_vec();
-    let plan = plan_create_topic(&image, &wanted, id(1));
+    let plan = plan_create_topic(&image, &new_topic, id(1));
     refused(plan, Kind::InvalidConfig, most);
-    wanted.configs[1].1 = Some("10".into());
-    let _ = create(&mut image, id(1), &wanted);
+    new_topic.configs[1].1 = Some("10".into());
+    let _ = create(&mut image, id(1), &new_topic);
     let topic = ConfigResource::Topic("t".into());
     let plan = plan_configs(&image, &topic, &[set(most, "9")], false);
     refused(plan, Kind::InvalidConfig, least);
@@ -541,9 +542,9 @@ fn a_cluster_begins_once_and_nodes_are_written_when_they_differ() {
         ),
         ("port", crate::Node { port: 0, ..node(1) }),
     ];
-    for (what, node) in bad {
+    for (field, node) in bad {
         let plan = plan_register_node(&image, &node);
-        refused(plan, Kind::InvalidRequest, what);
+        refused(plan, Kind::InvalidRequest, field);
     }
 }
 
@@ -602,7 +603,7 @@ fn a_data_directory_takes_the_place_of_a_lost_one_and_not_the_other_way_round() 
 
 #[test]
 fn topics_have_three_replicas_once_there_were_three_members() {
-    let copies = |image: &Image| {
+    let factors = |image: &Image| {
         let broker = image.broker_settings();
         let internal = (
             broker.groups.offsets_replication,
@@ -610,41 +611,41 @@ fn topics_have_three_replicas_once_there_were_three_members() {
         );
         (broker.replication_default, internal.0, internal.1)
     };
-    assert_eq!(copies(&cluster(2)), (1, 1, 1));
+    assert_eq!(factors(&cluster(2)), (1, 1, 1));
     let mut image = cluster(3);
-    assert_eq!(copies(&image), (3, 3, 3));
+    assert_eq!(factors(&image), (3, 3, 3));
     let records = plan_create_topic(&image, &spec("t", 2), id(1)).unwrap();
     assert!(placed(&records).iter().all(|(_, nodes)| nodes.len() == 3));
-    // It is told under Kafka's name.
+    // DescribeConfigs reports the default under Kafka's name.
     let described = image.describe_broker(NodeId(0)).into_iter();
     let mut named = described.filter(|c| c.name == "default.replication.factor");
     assert_eq!(named.next().unwrap().value.as_deref(), Some("3"));
-    // Also after the cluster has shrunk: a snapshot keeps it.
+    // The default stays after the cluster has shrunk, because a snapshot keeps it.
     let Record::Snapshot(mut snapshot) = image.snapshot() else {
         panic!("a snapshot");
     };
     snapshot.nodes.truncate(1);
     let _ = image.apply(&Record::Snapshot(snapshot));
-    assert_eq!(copies(&image), (3, 3, 3));
+    assert_eq!(factors(&image), (3, 3, 3));
     // New topics get as many as there are nodes.
     let records = plan_create_topic(&image, &spec("u", 2), id(2)).unwrap();
     assert!(placed(&records).iter().all(|(_, nodes)| nodes.len() == 1));
-    // Founders that have not registered yet are members.
+    // Initial members count although they have not registered yet.
     let mut image = Image::default();
     let _ = image.apply(&Record::Voters(vec![voter(1), voter(2), voter(3)]));
-    assert_eq!(copies(&image), (3, 3, 3));
+    assert_eq!(factors(&image), (3, 3, 3));
     assert_eq!((image.replicas_max(), cluster(2).replicas_max()), (3, 2));
-    // A value that somebody set wins.
+    // A configured value wins.
     let mut image = with_file(&[
         ("default.replication.factor", "2"),
         ("offsets.topic.replication.factor", "1"),
         ("transaction.state.log.replication.factor", "4"),
     ]);
     let _ = apply(&mut image, &[1, 2].map(|n| Record::Node(node(n))));
-    assert_eq!(copies(&image), (2, 1, 4));
+    assert_eq!(factors(&image), (2, 1, 4));
 }
 
-/// Nobody has asked for three replicas, and topics can be made all the same.
+/// Only a configured replication factor can make the creation fail.
 #[test]
 fn a_cluster_that_was_made_smaller_makes_topics_with_fewer_replicas() {
     let check = |mut image: Image, expected: Option<usize>| {
@@ -653,8 +654,8 @@ fn a_cluster_that_was_made_smaller_makes_topics_with_fewer_replicas() {
             let _ = image.apply(&Record::NodeRemoved(node));
         }
         let planned = plan_create_topic(&image, &spec("t", 1), id(1));
-        let copies = planned.map(|records| placed(&records)[0].1.len());
-        assert_eq!(copies.ok(), expected);
+        let factors = planned.map(|records| placed(&records)[0].1.len());
+        assert_eq!(factors.ok(), expected);
     };
     check(cluster(3), Some(1));
     let mut image = with_file(&[("default.replication.factor", "3")]);
@@ -675,7 +676,7 @@ fn producer_ids_come_in_blocks_that_do_not_overlap() {
 }
 
 #[test]
-fn names_that_come_twice() {
-    let found = repeated(["a", "b", "a", "c", "c"].into_iter());
-    assert_eq!(found.into_iter().collect::<Vec<_>>(), ["a", "c"]);
+fn names_that_come_twice/*>duplicate_names_are_found*/() {
+    let duplicates = repeated(["a", "b", "a", "c", "c"].into_iter());
+    assert_eq!(duplicates.into_iter().collect::<Vec<_>>(), ["a", "c"]);
 }

@@ -1,7 +1,7 @@
 //! The planner on random clusters with random histories: racks, disks of different sizes, dead and lagging nodes.
 //!
-//! Properties: it ends; no round makes a higher goal worse; at its end no goal is left that a move could serve. The goals
-//! are measured here from the world's own numbers, without the planner's code.
+//! The properties: the planner terminates, no round makes a higher goal worse, and in the end no
+//! single move could improve a goal. The goals are measured here, without the planner's code.
 
 use corelog_base::{NodeId, Random};
 
@@ -14,16 +14,17 @@ const SEEDS: u64 = 100;
 const EVENTS: usize = 25;
 const NODES_MAX: usize = 7;
 const ROUNDS_MAX: usize = 400;
-/// Sums of floats differ by that much with the order of their terms.
+/// The tolerance for sums of floats, which depend on the order of their terms.
 const EPSILON: f64 = 1e-10;
 
-struct Case {
+/// One seed's cluster, and the source of its random events.
+struct Case/*>RandomHistory*/ {
     seed: u64,
     random: Random,
     world: World,
     racks: &'static [&'static str],
-    /// How many moves were planned for balance.
-    balanced: usize,
+    /// The number of moves that were planned for balance.
+    balanced/*>balancing_moves*/: usize,
 }
 
 #[test]
@@ -81,8 +82,8 @@ impl Case {
         self.world.add_node(rack, capacity);
     }
 
-    /// What operators ask for may be refused.
-    fn event(&mut self) {
+    /// Applies one random event. A refused request of an operator is ignored.
+    fn event/*>random_event*/(&mut self) {
         let nodes = self.world.capacities.len();
         let node = NodeId(self.random.below(nodes as u64) as i32);
         let topic = format!("t{}", self.random.below(4));
@@ -104,8 +105,8 @@ impl Case {
                 observed.out_of_sync.clear();
             }
             6 => {
-                let here = self.world.partitions().filter(|p| p.has_replica_on(node));
-                self.world.observed.out_of_sync = here.map(|p| (p.group, node)).collect();
+                let hosted = self.world.partitions().filter(|p| p.has_replica_on(node));
+                self.world.observed.out_of_sync = hosted.map(|p| (p.group, node)).collect();
             }
             7 => {
                 let before: Vec<Partition> = self.world.partitions().cloned().collect();
@@ -124,33 +125,34 @@ impl Case {
         }
     }
 
-    /// Producers write, as far as the disks have room.
-    fn grow(&mut self) {
+    /// Adds bytes to each partition whose disks have space.
+    fn grow/*>grow_partitions*/(&mut self) {
         for partition in self.world.partitions().cloned().collect::<Vec<_>>() {
-            let more = self.random.below(30).pow(2);
+            let extra_bytes = self.random.below(30).pow(2);
             let mut nodes = partition.members().map(|member| member.node);
-            if nodes.all(|node| self.peak(node, more) <= 0.94) {
-                *self.world.bytes.entry(partition.group).or_default() += more;
+            if nodes.all(|node| self.peak(node, extra_bytes) <= 0.94) {
+                *self.world.bytes.entry(partition.group).or_default() += extra_bytes;
             }
         }
         self.world.measure();
     }
 
-    fn usage(&self, node: NodeId, more: u64) -> f64 {
-        (self.world.target_bytes(node) + more + 1) as f64
+    /// Returns the node's disk usage after all moves, with `extra_bytes` added.
+    fn usage(&self, node: NodeId, extra_bytes: u64) -> f64 {
+        (self.world.target_bytes(node) + extra_bytes + 1) as f64
             / (self.world.capacities[&node] + 1) as f64
     }
 
-    /// The usage while no replica that leaves has left yet.
-    fn peak(&self, node: NodeId, more: u64) -> f64 {
-        let here = self.world.partitions();
-        let here = here.filter(|p| p.members().any(|member| member.node == node));
-        let bytes: u64 = here.map(|partition| self.world.bytes_of(partition)).sum();
-        (bytes + more + 1) as f64 / (self.world.capacities[&node] + 1) as f64
+    /// Returns the node's disk usage with both its arriving and its leaving replicas.
+    fn peak/*>peak_usage*/(&self, node: NodeId, extra_bytes: u64) -> f64 {
+        let hosted = self.world.partitions();
+        let hosted = hosted.filter(|p| p.members().any(|member| member.node == node));
+        let bytes: u64 = hosted.map(|partition| self.world.bytes_of(partition)).sum();
+        (bytes + extra_bytes + 1) as f64 / (self.world.capacities[&node] + 1) as f64
     }
 
-    /// The nodes that are active and not lost.
-    fn staying(&self) -> Vec<NodeId> {
+    /// Returns the nodes that are active and not lost.
+    fn staying/*>live_nodes*/(&self) -> Vec<NodeId> {
         let nodes = self.world.image.nodes();
         let active = nodes.filter(|node| node.state == NodeState::Active);
         let active = active.map(|node| node.id);
@@ -158,15 +160,16 @@ impl Case {
         active.filter(|node| !lost.contains(node)).collect()
     }
 
-    fn mean(&self) -> f64 {
+    fn mean/*>mean_usage*/(&self) -> f64 {
         let nodes = self.staying();
         let bytes: u64 = nodes.iter().map(|n| self.world.target_bytes(*n)).sum();
         let capacity: u64 = nodes.iter().map(|n| self.world.capacities[n]).sum();
         (bytes + 1) as f64 / (capacity + 1) as f64
     }
 
-    /// How far racks, free space, bytes and replica counts are from their goals, after the moves under way.
-    fn distance(&self) -> [f64; 4] {
+    /// Returns how far racks, free space, bytes and replica counts are from their goals after all
+    /// moves.
+    fn distance/*>goal_distances*/(&self) -> [f64; 4] {
         let world = &self.world;
         let mean = self.mean();
         let pairs = world
@@ -183,8 +186,8 @@ impl Case {
         distance
     }
 
-    /// One round of the planner. False if it has planned nothing.
-    fn round(&mut self) -> bool {
+    /// Runs and checks one round of the planner. Returns whether it has planned anything.
+    fn round/*>run_round*/(&mut self) -> bool {
         let seed = self.seed;
         let before: Vec<Partition> = self.world.partitions().cloned().collect();
         let peaks = self.world.capacities.keys().map(|n| (*n, self.peak(*n, 0)));
@@ -233,7 +236,7 @@ impl Case {
         !records.is_empty()
     }
 
-    /// Each partition that had a quorum, and has got another target, has one there.
+    /// Checks that each partition with a new target has a quorum there.
     fn check_quorums(&self, before: &[Partition]) {
         for (before, after) in before.iter().zip(self.world.partitions()) {
             let nodes = after.target_nodes();
@@ -244,7 +247,8 @@ impl Case {
         }
     }
 
-    /// Nothing more happens: the dead stay dead, and those that lag go on lagging.
+    /// Runs the planner to its end without further events: dead nodes stay dead, and lagging ones
+    /// keep lagging.
     fn finish(&mut self) {
         self.world.observed.lost = self.world.observed.unreachable.clone();
         for _ in 0..ROUNDS_MAX {
@@ -259,54 +263,54 @@ impl Case {
         panic!("seed {}: the planner never ends", self.seed);
     }
 
-    /// If any three or five living nodes could lose a whole rack, the voters can.
+    /// Checks that the voters survive the loss of a rack if any three or five live nodes would.
     fn check_voters(&self) {
         let living = self.staying();
         let survives = |voters: &[NodeId]| {
             living.iter().all(|dead| {
-                let goes_on = |voter: &&NodeId| {
+                let is_left = |voter: &&NodeId| {
                     let is_mate = self.world.rack_pairs(&[**voter, *dead]) > 0;
                     *voter != dead && !is_mate && !self.world.observed.lost.contains(voter)
                 };
-                2 * voters.iter().filter(goes_on).count() > voters.len()
+                2 * voters.iter().filter(is_left).count() > voters.len()
             })
         };
         let mut choices = subsets(&living, 3).chain(subsets(&living, 5));
-        let could = choices.any(|c| survives(&c));
+        let is_possible = choices.any(|c| survives(&c));
         let voters = self.world.voters();
         assert!(
-            !could || survives(&voters),
+            !is_possible || survives(&voters),
             "seed {}: {voters:?}",
             self.seed
         );
     }
 
-    /// No move of this partition would serve a goal without harming a higher one.
+    /// Checks that no move of this partition would improve a goal without harming a higher one.
     fn check_partition(&self, partition: &Partition) {
         let world = &self.world;
         let nodes = partition.target_nodes();
         if partition.moving.is_some() || !world.has_quorum(partition, &nodes) {
             return;
         }
-        let staying = self.staying();
+        let live = self.staying();
         let bytes = world.bytes_of(partition);
-        let mut takers = staying.clone();
-        takers.retain(|node| !nodes.contains(node) && self.peak(*node, bytes) <= 0.9);
+        let mut recipients = live.clone();
+        recipients.retain(|node| !nodes.contains(node) && self.peak(*node, bytes) <= 0.9);
         let check = |is_reached: bool, goal: &str| {
             assert!(is_reached, "seed {}: {goal}: {partition:?}", self.seed);
         };
         let is_drained = nodes.iter().any(|node| world.image.is_drained(*node));
-        check(!is_drained || takers.is_empty(), "drain");
+        check(!is_drained || recipients.is_empty(), "drain");
         let pairs = world.rack_pairs(&nodes);
-        let all = [nodes.clone(), takers.clone()].concat();
-        let mut choices = subsets(&all, nodes.len());
+        let candidates = [nodes.clone(), recipients.clone()].concat();
+        let mut choices = subsets(&candidates, nodes.len());
         check(choices.all(|c| world.rack_pairs(&c) >= pairs), "racks");
         let mut members = nodes.iter();
         let is_in_sync = members.all(|node| world.observed.is_in_sync(partition.group, *node));
-        for (at, from) in nodes.iter().enumerate() {
-            for to in takers.iter().filter(|_| staying.contains(from)) {
+        for (index, from) in nodes.iter().enumerate() {
+            for to in recipients.iter().filter(|_| live.contains(from)) {
                 let mut after = nodes.clone();
-                after[at] = *to;
+                after[index] = *to;
                 if world.rack_pairs(&after) > pairs || self.usage(*to, bytes) > 0.75 {
                     continue;
                 }
@@ -316,32 +320,33 @@ impl Case {
                 let band = self.mean() + 0.05;
                 let evens = self.usage(*from, 0) > band && self.usage(*to, bytes) <= band;
                 check(!(is_in_sync && is_large && evens), "bytes");
-                let is_idle = replicas(*to) == 0 && replicas(*from) >= 2 * staying.len() as u64;
-                let has_room = self.usage(*to, bytes) <= self.mean()
+                let is_idle = replicas(*to) == 0 && replicas(*from) >= 2 * live.len() as u64;
+                let has_space = self.usage(*to, bytes) <= self.mean()
                     && world.capacities[to] >= world.capacities.values().sum::<u64>() / 4;
-                check(!(is_in_sync && is_idle && has_room), "replicas");
+                check(!(is_in_sync && is_idle && has_space), "replicas");
             }
         }
         check(!self.has_better_leader(partition), "leaders");
     }
 
-    /// The leader leads over a tenth more than its share, and a replica in sync leads clearly less, also of this topic.
+    /// Returns whether the leader exceeds its share by a tenth while an in-sync replica leads
+    /// clearly less, also within this topic.
     fn has_better_leader(&self, partition: &Partition) -> bool {
         let image = &self.world.image;
-        let staying = self.staying();
+        let live = self.staying();
         let leads = |node: NodeId| image.load().of(node).leads as usize;
         let mut topics = image.topics();
         let topic = topics.find(|t| t.partitions().contains(partition)).unwrap();
         let led = topic.partitions().iter().map(|p| p.target()[0].node);
-        let own = |node: NodeId| led.clone().filter(|leader| *leader == node).count();
-        let all: usize = staying.iter().map(|node| leads(*node)).sum();
+        let in_topic = |node: NodeId| led.clone().filter(|leader| *leader == node).count();
+        let total: usize = live.iter().map(|node| leads(*node)).sum();
         let nodes = partition.target_nodes();
         let from = nodes[0];
         let is_better = |to: &NodeId| {
             let is_fit = self.world.observed.is_in_sync(partition.group, *to);
-            is_fit && staying.contains(to) && leads(*to) + 2 <= leads(from) && own(*to) < own(from)
+            is_fit && live.contains(to) && leads(*to) + 2 <= leads(from) && in_topic(*to) < in_topic(from)
         };
-        let is_busy = staying.contains(&from) && leads(from) * staying.len() * 10 > all * 11;
+        let is_busy = live.contains(&from) && leads(from) * live.len() * 10 > total * 11;
         is_busy && nodes.iter().any(is_better)
     }
 }
@@ -349,7 +354,7 @@ impl Case {
 fn subsets(nodes: &[NodeId], size: usize) -> impl Iterator<Item = Vec<NodeId>> {
     let masks = (0u32..1 << nodes.len()).filter(move |mask| mask.count_ones() as usize == size);
     masks.map(move |mask| {
-        let chosen = (0..).zip(nodes).filter(|(at, _)| mask >> at & 1 == 1);
+        let chosen = (0..).zip(nodes).filter(|(index, _)| mask >> index & 1 == 1);
         chosen.map(|(_, node)| *node).collect()
     })
 }

@@ -11,8 +11,8 @@ use crate::{
     plan_node_state, plan_reassign, plan_replication_factor,
 };
 
-/// A node comes, with a replica of the metadata.
-fn add(image: &mut Image, n: i32) {
+/// Adds a registered node as a learner of the metadata.
+fn add/*>add_node*/(image: &mut Image, n: i32) {
     let mut learners = image.learners().to_vec();
     learners.push(voter(n));
     let _ = apply(image, &[Record::Learners(learners), Record::Node(node(n))]);
@@ -24,8 +24,8 @@ fn set_state(image: &mut Image, n: i32, state: NodeState) {
     let _ = image.apply(&Record::Node(node));
 }
 
-/// All groups reach what is wanted of them. How many replicas were made for it.
-fn arrive(image: &mut Image) -> usize {
+/// Completes all moves, and returns the number of replicas that they have created.
+fn arrive/*>complete_moves*/(image: &mut Image) -> usize {
     let moves = image.moves();
     let new = moves.map(|(_, partition, moving)| {
         let is_new = |member: &&Member| !partition.replicas.contains(member);
@@ -42,9 +42,10 @@ fn arrive(image: &mut Image) -> usize {
     copied
 }
 
-/// Goes on until there is nothing to do; how many replicas were made. Never too many partitions move at a time.
+/// Runs the planner until it is idle, and returns the number of replicas created. Checks the limit
+/// on concurrent moves.
 #[track_caller]
-fn settle(image: &mut Image, observed: &Observed) -> usize {
+fn settle/*>run_until_idle*/(image: &mut Image, observed: &Observed) -> usize {
     let mut moved = 0;
     for _ in 0..1_000 {
         let records = plan_steps(image, observed);
@@ -55,10 +56,11 @@ fn settle(image: &mut Image, observed: &Observed) -> usize {
         assert!(image.moves().count() <= MOVES_MAX);
         moved += arrive(image);
     }
-    panic!("it never ends");
+    panic!("the planner never ends");
 }
 
-fn held(image: &Image) -> BTreeMap<i32, (u32, u32)> {
+/// Returns each node's numbers of leaders and replicas.
+fn held/*>node_loads*/(image: &Image) -> BTreeMap<i32, (u32, u32)> {
     let tasks = |node: &Node| image.load().of(node.id);
     let nodes = image.nodes();
     nodes
@@ -66,7 +68,7 @@ fn held(image: &Image) -> BTreeMap<i32, (u32, u32)> {
         .collect()
 }
 
-fn filled(nodes: i32, replication: i16) -> Image {
+fn filled/*>cluster_with_topics*/(nodes: i32, replication: i16) -> Image {
     let mut image = cluster(0);
     for n in 0..nodes {
         add(&mut image, n);
@@ -74,9 +76,9 @@ fn filled(nodes: i32, replication: i16) -> Image {
     let records = plan_level(&image);
     let _ = apply(&mut image, &records);
     for n in 0..30 {
-        let mut wanted = spec(&format!("t{n}"), [1, 4, 12][usize::from(n % 3)]);
-        wanted.replication = replication;
-        let _ = create(&mut image, id(n), &wanted);
+        let mut new_topic = spec(&format!("t{n}"), [1, 4, 12][usize::from(n % 3)]);
+        new_topic.replication = replication;
+        let _ = create(&mut image, id(n), &new_topic);
     }
     image
 }
@@ -95,8 +97,8 @@ fn a_cluster_that_is_in_order_moves_nothing() {
     }
 }
 
-/// Drains nodes until their first partitions are on their way, and takes node 2 back.
-fn undrain(image: &mut Image, drained: &[i32], silent: &[i32]) {
+/// Drains nodes until their first partitions are moving, and then undrains node 2.
+fn undrain(image: &mut Image, drained: &[i32], unreachable: &[i32]) {
     for n in drained {
         set_state(image, *n, NodeState::Draining);
     }
@@ -104,15 +106,15 @@ fn undrain(image: &mut Image, drained: &[i32], silent: &[i32]) {
     let _ = apply(image, &records);
     assert!(leaving(image, 2) > 0);
     let observed = Observed {
-        unreachable: silent.iter().copied().map(NodeId).collect(),
+        unreachable: unreachable.iter().copied().map(NodeId).collect(),
         ..Observed::default()
     };
     let records = plan_node_state(image, &observed, NodeId(2), NodeState::Active).unwrap();
     let _ = apply(image, &records);
 }
 
-/// How many partitions are on their way from a node to others.
-fn leaving(image: &Image, n: i32) -> usize {
+/// Returns the number of partitions that are moving off node `n`.
+fn leaving/*>moves_off_node*/(image: &Image, n: i32) -> usize {
     let has = |members: &[Member]| members.iter().any(|member| member.node == NodeId(n));
     let moves = image.moves();
     let leaving = moves.filter(|(_, p, moving)| has(&p.replicas) && !has(&moving.target));
@@ -133,7 +135,7 @@ fn an_undrained_node_keeps_what_was_on_its_way() {
     undrain(&mut image, &[1, 2], &[]);
     assert_eq!(leaving(&image, 2), 0);
     assert!(leaving(&image, 1) > 0);
-    // Partitions of a node that is away need their new replicas.
+    // The partitions of an unreachable node need their new replicas.
     let mut image = filled(4, 3);
     undrain(&mut image, &[2], &[2]);
     assert_eq!(leaving(&image, 2), MOVES_MAX);
@@ -151,10 +153,10 @@ fn a_drained_node_gives_everything_away_and_gets_its_share_back() {
         set_state(&mut image, 2, NodeState::Active);
         settle(&mut image, &Observed::default());
         let after = held(&image);
-        let mean = after.values().map(|(_, copies)| copies).sum::<u32>() / 4;
-        for (leads, copies) in after.values() {
+        let mean = after.values().map(|(_, replicas)| replicas).sum::<u32>() / 4;
+        for (leads, replicas) in after.values() {
             assert!(
-                *copies * 100 >= mean * 85 && *copies * 100 <= mean * 115,
+                *replicas * 100 >= mean * 85 && *replicas * 100 <= mean * 115,
                 "{after:?}"
             );
             assert!(*leads > 0, "{after:?}");
@@ -162,15 +164,15 @@ fn a_drained_node_gives_everything_away_and_gets_its_share_back() {
     }
 }
 
-/// Nobody asks which node was there first, or which one was away.
+/// The result must not depend on which node came first, or which one was down.
 #[test]
 fn each_node_leads_its_share_whatever_came_before() {
-    let check = |image: &Image, what: &str| {
-        let held = held(image);
-        let leads = held.values().map(|(leads, _)| *leads);
-        let share = leads.clone().sum::<u32>() / u32::try_from(held.len()).unwrap();
+    let check = |image: &Image, case: &str| {
+        let loads = held(image);
+        let leads = loads.values().map(|(leads, _)| *leads);
+        let share = leads.clone().sum::<u32>() / u32::try_from(loads.len()).unwrap();
         let is_fair = |leads: u32| leads * 100 >= share * 75 && leads * 100 <= share * 115;
-        assert!(leads.clone().all(is_fair), "{what}: {held:?}");
+        assert!(leads.clone().all(is_fair), "{case}: {loads:?}");
     };
     let mut image = filled(3, 3);
     set_state(&mut image, 1, NodeState::Draining);
@@ -201,7 +203,7 @@ fn each_node_leads_its_share_whatever_came_before() {
             "{first:?}"
         );
     }
-    // One that is away for a moment keeps what it leads.
+    // A node that is briefly down keeps its leaderships.
     let away = Observed {
         unreachable: [NodeId(2)].into(),
         ..Observed::default()
@@ -210,14 +212,14 @@ fn each_node_leads_its_share_whatever_came_before() {
 }
 
 #[test]
-fn what_has_no_other_place_stays_and_is_led_elsewhere() {
+fn what_has_no_other_place_stays_and_is_led_elsewhere/*>a_replica_without_another_node_stays_and_stops_leading*/() {
     let mut image = filled(3, 3);
     set_state(&mut image, 1, NodeState::Draining);
     settle(&mut image, &Observed::default());
-    let (leads, copies) = held(&image)[&1];
+    let (leads, replicas) = held(&image)[&1];
     assert_eq!(leads, 0);
-    assert_eq!(u64::from(copies), image.partition_count());
-    // Once there is another node, they go.
+    assert_eq!(u64::from(replicas), image.partition_count());
+    // The replicas move once there is another node.
     add(&mut image, 3);
     settle(&mut image, &Observed::default());
     assert_eq!(held(&image)[&1], (0, 0));
@@ -229,24 +231,24 @@ fn a_new_node_takes_its_share_of_each_topic() {
         let mut image = filled(3, replication);
         add(&mut image, 3);
         let moved = settle(&mut image, &Observed::default());
-        let (_, copies) = held(&image)[&3];
-        assert_eq!(moved, copies as usize, "nothing moves but to the new node");
-        let all = image.partition_count() as u32 * replication as u32;
+        let (_, replicas) = held(&image)[&3];
+        assert_eq!(moved, replicas as usize, "nothing moves but to the new node");
+        let total = image.partition_count() as u32 * replication as u32;
         assert!(
-            copies * 4 * 100 >= all * 85 && copies * 4 <= all + 4,
-            "{copies} of {all}"
+            replicas * 4 * 100 >= total * 85 && replicas * 4 <= total + 4,
+            "{replicas} of {total}"
         );
         for topic in image.topics() {
-            let on_it = topic
+            let on_new_node = topic
                 .partitions()
                 .iter()
                 .filter(|p| p.target_nodes().contains(&NodeId(3)));
-            assert!(on_it.count() <= (topic.partitions().len() * replication as usize).div_ceil(4));
+            assert!(on_new_node.count() <= (topic.partitions().len() * replication as usize).div_ceil(4));
         }
     }
 }
 
-/// As Kafka's tools do it: somebody empties a node, to stop it then.
+/// An operator empties a node with Kafka's tools, in order to stop it.
 #[test]
 fn what_was_placed_by_hand_stays_there() {
     let mut image = filled(3, 1);
@@ -262,8 +264,8 @@ fn what_was_placed_by_hand_stays_there() {
             }
         }
     }
-    for asked in &emptied {
-        let records = plan_reassign(&image, &Observed::default(), asked, true).unwrap();
+    for request in &emptied {
+        let records = plan_reassign(&image, &Observed::default(), request, true).unwrap();
         let _ = apply(&mut image, &records);
     }
     arrive(&mut image);
@@ -287,12 +289,12 @@ fn internal_topics_get_their_replicas() {
     }
     settle(&mut image, &Observed::default());
     for topic in image.topics() {
-        let copies = if topic.id == id(9) { 1 } else { 3 };
+        let replicas = if topic.id == id(9) { 1 } else { 3 };
         assert!(
             topic
                 .partitions()
                 .iter()
-                .all(|p| p.replicas.len() == copies)
+                .all(|p| p.replicas.len() == replicas)
         );
     }
 }
@@ -318,19 +320,19 @@ fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
     let records = plan_steps(&image, &lost);
     let _ = apply(&mut image, &records);
     assert!(!targets(&image).contains(&3));
-    // Nobody knows whether the lost node had become a member.
+    // The lost node stays recorded, because it may have become a member.
     let others = image
         .moves()
         .flat_map(|(_, _, moving)| moving.others.clone());
     assert!(others.into_iter().any(|member| member.node == NodeId(3)));
-    // Somebody has asked for that node: the partition waits for it.
+    // A partition waits for a lost node that a client has assigned.
     arrive(&mut image);
-    let asked = Reassignment {
+    let request = Reassignment {
         topic: "t0".into(),
         partition: PartitionIndex(0),
         nodes: Some(vec![NodeId(3), NodeId(0)]),
     };
-    let records = plan_reassign(&image, &Observed::default(), &asked, false).unwrap();
+    let records = plan_reassign(&image, &Observed::default(), &request, false).unwrap();
     let _ = apply(&mut image, &records);
     let records = plan_steps(&image, &lost);
     let mut moved = records.iter().filter_map(|record| match record {
@@ -340,7 +342,7 @@ fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
     assert!(moved.all(|topic| topic != id(0)));
 }
 
-/// A topic is made while one of its nodes is away. Whoever has named that node gets it.
+/// A topic is created while one of its assigned nodes is down.
 #[test]
 fn new_partitions_wait_for_nodes_that_somebody_has_named() {
     let lost = Observed {
@@ -349,9 +351,9 @@ fn new_partitions_wait_for_nodes_that_somebody_has_named() {
         ..Observed::default()
     };
     let mut image = filled(4, 2);
-    let mut wanted = spec("named", -1);
-    wanted.assignments = vec![(PartitionIndex(0), vec![NodeId(1), NodeId(3)])];
-    let records = plan_create_topic(&image, &lost, &wanted, id(99)).unwrap();
+    let mut new_topic = spec("named", -1);
+    new_topic.assignments = vec![(PartitionIndex(0), vec![NodeId(1), NodeId(3)])];
+    let records = plan_create_topic(&image, &lost, &new_topic, id(99)).unwrap();
     let _ = apply(&mut image, &records);
     let more = NewPartitions {
         topic: "named".into(),
@@ -365,20 +367,20 @@ fn new_partitions_wait_for_nodes_that_somebody_has_named() {
         let _ = apply(&mut image, &records);
     }
     let topic = image.topic(id(99)).unwrap();
-    let wished: Vec<Vec<NodeId>> = topic
+    let targets: Vec<Vec<NodeId>> = topic
         .partitions()
         .iter()
         .map(Partition::target_nodes)
         .collect();
-    assert_eq!(wished, [[1, 3].map(NodeId), [3, 2].map(NodeId)]);
+    assert_eq!(targets, [[1, 3].map(NodeId), [3, 2].map(NodeId)]);
 }
 
 #[test]
 fn partitions_that_nobody_can_move_keep_no_others_waiting() {
     let mut image = filled(4, 3);
-    let mut wanted = spec("a", 4 * 2 * MOVES_MAX as i32);
-    wanted.replication = 1;
-    let _ = create(&mut image, id(99), &wanted);
+    let mut new_topic = spec("a", 4 * 2 * MOVES_MAX as i32);
+    new_topic.replication = 1;
+    let _ = create(&mut image, id(99), &new_topic);
     let is_on = |partition: &Partition| partition.target_nodes().contains(&NodeId(3));
     let left = |image: &Image| {
         let topics = image.topics().filter(|topic| topic.id != id(99));
@@ -413,7 +415,7 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
     assert_eq!((left(&image), stuck(&image)), (0, before));
 }
 
-/// Some wait for what never comes, such as a record that is corrupt in the only replica.
+/// A move may wait forever, for example for a record that is corrupt in the only replica.
 #[test]
 fn moves_that_never_end_keep_others_waiting_for_a_while_only() {
     let mut image = filled(4, 1);
@@ -428,18 +430,18 @@ fn moves_that_never_end_keep_others_waiting_for_a_while_only() {
     assert!(!records.is_empty());
 }
 
-/// It may be away for good, and nothing is lost if it comes back.
+/// The new node may never return, and nothing is lost if it does.
 #[test]
 fn a_drain_waits_for_no_newcomer_that_is_away() {
     let mut image = filled(4, 2);
     add(&mut image, 4);
     let records = plan_steps(&image, &Observed::default());
     let _ = apply(&mut image, &records);
-    let on_way = |image: &Image| {
+    let incoming = |image: &Image| {
         let targets = image.moves().flat_map(|(_, _, moving)| &moving.target);
         targets.filter(|member| member.node == NodeId(4)).count()
     };
-    assert!(on_way(&image) > 0);
+    assert!(incoming(&image) > 0);
     let away = Observed {
         unreachable: [NodeId(4)].into(),
         ..Observed::default()
@@ -449,9 +451,9 @@ fn a_drain_waits_for_no_newcomer_that_is_away() {
         let records = plan_steps(&image, &away);
         let _ = apply(&mut image, &records);
         let moves = image.moves();
-        let there = moves.filter(|(_, _, m)| m.target.iter().all(|m| m.node != NodeId(4)));
-        let there = there.map(|(t, p, m)| (t.id, p.index, m.target.clone(), m.epoch));
-        for (topic, partition, members, epoch) in there.collect::<Vec<_>>() {
+        let reachable = moves.filter(|(_, _, m)| m.target.iter().all(|m| m.node != NodeId(4)));
+        let reachable = reachable.map(|(t, p, m)| (t.id, p.index, m.target.clone(), m.epoch));
+        for (topic, partition, members, epoch) in reachable.collect::<Vec<_>>() {
             let records = plan_moved(&image, topic, partition, &members, epoch);
             let _ = apply(&mut image, &records);
         }

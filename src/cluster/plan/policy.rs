@@ -1,16 +1,18 @@
-//! Changes of users, ACLs and quotas.
+//! Plans changes of users, ACLs and quotas.
 
 use super::cluster::require_level;
 use crate::record::{LEVEL_OF_POLICY, Record};
 use crate::{Error, Image, PolicyRequest};
 
-/// The records for one part of a request.
+/// Returns the records for the element with the index `part` of a request about users, ACLs or
+/// quotas.
 ///
 /// # Errors
-/// `LevelTooLow`; `PolicyViolation` at a bound of the cluster; what the part's own checks say.
+/// `LevelTooLow`, `PolicyViolation` if a limit of the cluster is reached, or the element's
+/// validation error.
 ///
 /// # Panics
-/// If the request has no such part.
+/// If `part` is out of range.
 pub fn plan_policy(
     image: &Image,
     request: &PolicyRequest,
@@ -24,8 +26,10 @@ pub fn plan_policy(
     Ok(changes.into_iter().map(Record::Policy).collect())
 }
 
+/// Checks that the cluster's feature level supports users, ACLs and quotas.
+///
 /// # Errors
-/// `LevelTooLow` while a node may run a version that knows neither users nor ACLs nor quotas.
+/// `LevelTooLow` while a node may run a release without them.
 pub fn check_policy_level(image: &Image) -> Result<(), Error> {
     require_level(image, LEVEL_OF_POLICY, "users, ACLs and quotas")
 }

@@ -8,11 +8,12 @@ use crate::{
     decode, decode_policy_request, encode, encode_policy_request,
 };
 
-/// The request travels as between nodes, and its records as through the log. Says how many records there were.
-fn ask(image: &mut Image, request: PolicyRequest) -> Result<usize, Kind> {
-    let came = decode_policy_request(&encode_policy_request(&request)).unwrap();
-    assert_eq!(format!("{came:?}"), format!("{request:?}"));
-    let records = plan_policy(image, &came, 0).map_err(|error| error.kind)?;
+/// Plans and applies a request, and returns the number of records. Checks that the request and its
+/// records survive encoding.
+fn ask/*>submit*/(image: &mut Image, request: PolicyRequest) -> Result<usize, Kind> {
+    let decoded = decode_policy_request(&encode_policy_request(&request)).unwrap();
+    assert_eq!(format!("{decoded:?}"), format!("{request:?}"));
+    let records = plan_policy(image, &decoded, 0).map_err(|error| error.kind)?;
     assert_eq!(plan_policy(image, &request, 0).unwrap(), records);
     assert_eq!(decode(&encode(&records)).unwrap(), records);
     let _ = apply(image, &records);
@@ -52,7 +53,7 @@ fn first_user() -> PolicyRequest {
     }
 }
 
-/// `-` is no name, and `*` is the default.
+/// Returns a request for the entity (user, client id). `-` omits a name, and `*` is the default.
 fn quota(names: [&str; 2], kind: QuotaKind, value: Option<f64>) -> PolicyRequest {
     let [user, client_id] = names.map(|name| match name {
         "-" => None,
@@ -190,8 +191,8 @@ fn an_entry_is_compared_and_set() {
 
 #[test]
 fn users_and_quotas_are_bounded() {
-    let one = [credential(ScramMechanism::Sha256, 4096)];
-    let users = |name: &str| user(name, &one, &[]);
+    let credentials = [credential(ScramMechanism::Sha256, 4096)];
+    let users = |name: &str| user(name, &credentials, &[]);
     let quotas = |name: &str| quota([name, "-"], QuotaKind::Fetch, Some(1.0));
     for request in [&users as &dyn Fn(&str) -> PolicyRequest, &quotas] {
         let mut image = cluster(1);
@@ -218,8 +219,8 @@ fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
         assert!(!text.contains("171"), "{text}");
         assert!(ask(&mut image, request).unwrap() > 0);
     }
-    let alone = image.alone(ClusterId([6; 16]), voter(0), 0, |_| None);
-    for record in [image.snapshot(), alone] {
+    let recovered = image.alone(ClusterId([6; 16]), voter(0), 0, |_| None);
+    for record in [image.snapshot(), recovered] {
         let mut restored = Image::default();
         let _ = apply(&mut restored, &decode(&encode(&[record])).unwrap());
         assert_eq!(restored.policy(), image.policy());
@@ -233,9 +234,9 @@ fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
 fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
     let image = &mut cluster(1);
     let address = |text: &str| text.parse().unwrap();
-    for (own, rate) in [(Some(address("192.0.2.1")), 7.0), (None, 2.0)] {
+    for (ip, rate) in [(Some(address("192.0.2.1")), 7.0), (None, 2.0)] {
         let change = QuotaChange {
-            entity: QuotaEntity::of_address(own),
+            entity: QuotaEntity::of_address(ip),
             values: vec![(QuotaKind::Connection, Some(rate))],
         };
         assert_eq!(change.check_level(5).unwrap_err().kind, Kind::LevelTooLow);
@@ -253,6 +254,6 @@ fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
     let rates = ["::ffff:192.0.2.1", "192.0.2.2"]
         .map(|text| restored.quotas().connection_rate(address(text)));
     assert_eq!(rates, [Some(7.0), Some(2.0)]);
-    let of_user = quota(["ann", "-"], QuotaKind::Connection, Some(1.0));
-    assert_eq!(ask(image, of_user), Err(Kind::InvalidRequest));
+    let for_user = quota(["ann", "-"], QuotaKind::Connection, Some(1.0));
+    assert_eq!(ask(image, for_user), Err(Kind::InvalidRequest));
 }

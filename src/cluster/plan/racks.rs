@@ -1,7 +1,8 @@
-//! Replicas that share a rack move apart, whatever has brought them together: a drain, a restart, or a new rack.
+//! Moves apart replicas that share a rack, as they may after a drain, a restart, or the addition of
+//! a rack.
 //!
-//! Each move lowers the number of pairs of a partition's replicas that share a rack. Where no single move does that, no
-//! other choice of nodes with room has fewer pairs.
+//! Each move lowers the number of pairs of a partition's replicas that share a rack. If no single
+//! move does that, no other choice of nodes with enough space has fewer pairs.
 
 use std::cmp::Reverse;
 
@@ -10,6 +11,7 @@ use corelog_base::NodeId;
 use super::layout::{Layout, Role, replaced, without};
 use crate::record::{MoveReason, Partition};
 
+/// Plans a move for each partition whose replicas can be spread better over the racks.
 pub(super) fn spread_over_racks(layout: &mut Layout<'_>) {
     let image = layout.image();
     if image.nodes().all(|node| node.rack.is_none()) {
@@ -29,23 +31,24 @@ pub(super) fn spread_over_racks(layout: &mut Layout<'_>) {
     }
 }
 
-/// The partition's nodes with the one change that spreads them best, if any spreads them better.
-fn better_spread(layout: &Layout<'_>, partition: &Partition) -> Option<Vec<NodeId>> {
+/// Returns the partition's nodes after the one replacement that best improves their spread over
+/// racks, if any does.
+fn better_spread/*>improve_rack_spread*/(layout: &Layout<'_>, partition: &Partition) -> Option<Vec<NodeId>> {
     let image = layout.image();
     let nodes = partition.target_nodes();
-    let changes = nodes.iter().enumerate().filter_map(|(at, from)| {
-        let mates = Some(image.rack_mates(*from, &nodes)).filter(|mates| *mates > 0)?;
-        let rest = without(&nodes, at);
-        let to = layout.best(partition, &rest, Role::at(at)).ok()?;
-        let gain = mates.saturating_sub(image.rack_mates(to, &rest));
-        let after = replaced(&nodes, at, to);
-        // Of the replicas in one rack, the one goes whose absence serves the other goals best.
+    let changes = nodes.iter().enumerate().filter_map(|(position, from)| {
+        let in_same_rack = Some(image.rack_mates(*from, &nodes)).filter(|in_same_rack| *in_same_rack > 0)?;
+        let rest = without(&nodes, position);
+        let to = layout.best(partition, &rest, Role::at(position)).ok()?;
+        let gain = in_same_rack.saturating_sub(image.rack_mates(to, &rest));
+        let after = replaced(&nodes, position, to);
+        // Among the replicas in one rack, move the one whose removal helps the other goals most.
         let rank = (
             gain,
             Reverse(layout.observed().is_in_sync(partition.group, *from)),
             layout.space().fill_after_moves(*from),
             layout.tasks(*from).replicas,
-            at,
+            position,
         );
         (gain > 0 && layout.keeps_quorum(partition, &after)).then_some((rank, after))
     });

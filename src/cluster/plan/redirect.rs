@@ -1,29 +1,31 @@
-//! Moves that can't end get another target: their new node is lost, or its disk is about to overflow.
+//! Redirects moves that can't finish, because their destination is lost or its disk is about to
+//! overflow.
 
 use super::layout::{Layout, Role, replaced, without};
 use crate::record::MoveReason;
 
-/// A node that somebody has named stays the target.
-pub(super) fn redirect_hopeless_moves(layout: &mut Layout<'_>) {
+/// Redirects or reverts each move to a lost or overflowing node. A node that a client has assigned
+/// stays the destination.
+pub(super) fn redirect_hopeless_moves/*>redirect_stuck_moves*/(layout: &mut Layout<'_>) {
     for (topic, partition, moving) in layout.image().moves() {
         if moving.reason == MoveReason::Asked && !topic.is_balanced() {
             continue;
         }
         let nodes = partition.target_nodes();
-        let hopeless = nodes.iter().position(|node| {
+        let stuck = nodes.iter().position(|node| {
             let is_lost = layout.observed().lost.contains(node);
             !partition.has_replica_on(*node) && (is_lost || layout.space().overflows(*node))
         });
-        let Some(at) = hopeless else {
+        let Some(position) = stuck else {
             continue;
         };
         let adds_replicas =
             moving.reason == MoveReason::Replicas || nodes.len() > partition.replicas.len();
-        let nodes = match layout.best(partition, &without(&nodes, at), Role::at(at)) {
-            // Only the goal that has started this move knows whether another node serves it too.
+        let nodes = match layout.best(partition, &without(&nodes, position), Role::at(position)) {
+            // Revert a balancing move: only the goal that has started it can judge another node.
             _ if moving.reason == MoveReason::Balance => partition.replica_nodes(),
-            Ok(node) => replaced(&nodes, at, node),
-            // A missing replica is built there if nowhere else.
+            Ok(node) => replaced(&nodes, position, node),
+            // A missing replica keeps waiting for its node if there is no other.
             Err(_) if adds_replicas => continue,
             // The partition stays where it is until there is a node for it.
             Err(_) => partition.replica_nodes(),

@@ -1,4 +1,4 @@
-//! Partitions get more or fewer replicas.
+//! Plans changes of a topic's replication factor.
 
 use corelog_base::NodeId;
 
@@ -10,11 +10,13 @@ use crate::record::{MoveReason, Partition, Record};
 use crate::{Error, Image, Kind, Observed};
 
 /// The fewest replicas that keep a quorum while one node is stopped.
-const TOLERANT: usize = 3;
-/// A quorum of two needs both, so this factor is available less often than a single replica.
-const FRAGILE: usize = 2;
+const TOLERANT/*>FAULT_TOLERANT_FACTOR*/: usize = 3;
+/// The replication factor whose quorum needs both replicas, and which is thus less available than a
+/// single replica.
+const FRAGILE/*>FRAGILE_FACTOR*/: usize = 2;
 
-/// The records that give each partition of a topic so many replicas. The replicas in sync stay where they are.
+/// Returns the moves that give each partition of a topic `factor` replicas. In-sync replicas stay
+/// where they are.
 ///
 /// # Errors
 /// `UnknownTopic`, `InvalidReplicationFactor`, `InvalidRequest` while some node runs an older version.
@@ -26,7 +28,7 @@ pub fn plan_replication_factor(
 ) -> Result<Vec<Record>, Error> {
     check_level(image)?;
     let topic = named(image, name)?;
-    let refuse = |why: String| Err(Error::new(Kind::InvalidReplicationFactor, why));
+    let refuse = |message: String| Err(Error::new(Kind::InvalidReplicationFactor, message));
     let factor = usize::from(factor);
     let nodes = image.replicas_max();
     if factor == 0 || factor > nodes {
@@ -61,15 +63,17 @@ pub fn plan_replication_factor(
 }
 
 impl Image {
-    /// The replication factor with which an internal topic is created now. No group works without such a topic, so a
-    /// setting that asks for more replicas than there are nodes gets as many as there are.
-    pub fn internal_replication(&self, name: &str) -> usize {
+    /// Returns the replication factor with which the internal topic `name` would be created now.
+    ///
+    /// It is capped at the number of nodes, because no consumer group works without such a topic.
+    pub fn internal_replication/*>internal_topic_replication*/(&self, name: &str) -> usize {
         let nodes = self.replicas_max();
         tolerant(configured(self, name)).min(nodes).max(1)
     }
 }
 
-fn configured(image: &Image, internal_topic: &str) -> usize {
+/// Returns the replication factor that the broker settings specify for an internal topic.
+fn configured/*>configured_factor*/(image: &Image, internal_topic: &str) -> usize {
     let settings = image.broker_settings();
     usize::from(match internal_topic {
         TRANSACTION_STATE => settings.transactions.state_replication,
@@ -77,42 +81,45 @@ fn configured(image: &Image, internal_topic: &str) -> usize {
     })
 }
 
-/// All groups and transactions depend on the internal topics, so these get three replicas where two are asked for.
-fn tolerant(factor: usize) -> usize {
+/// Raises a replication factor of two to three, because all groups and transactions depend on the
+/// internal topics.
+fn tolerant/*>avoid_fragile_factor*/(factor: usize) -> usize {
     match factor {
         FRAGILE => TOLERANT,
         _ => factor,
     }
 }
 
-/// Internal topics get the replicas that their settings ask for, once there are nodes. They also get as many as new
-/// topics do, up to three. A drain comes first: the node that a partition grows to may be the only one for its drained
-/// replica, whose node could then never leave.
+/// Plans moves that raise internal topics to their configured replication factor, once there are
+/// enough nodes. They also get as many replicas as new topics do, up to three.
 pub(super) fn grow_internal_topics(layout: &mut Layout<'_>) {
     let image = layout.image();
     let default = usize::from(image.broker_settings().replication_default);
     for topic in INTERNAL.iter().filter_map(|name| image.topic_named(name)) {
-        let asked = configured(image, &topic.name).max(default.min(TOLERANT));
-        let factor = tolerant(asked);
+        let requested = configured(image, &topic.name).max(default.min(TOLERANT));
+        let factor = tolerant(requested);
         for partition in topic.partitions() {
             if !layout.has_slot() || partition.target().len() >= factor {
                 continue;
             }
             let mut nodes = partition.target_nodes();
+            // A drain comes first. The added node may be the only one that could take the drained
+            // replica, whose node could then never leave.
             if nodes.iter().any(|node| image.is_drained(*node)) {
                 continue;
             }
             let is_short = grow(layout, partition, &mut nodes, factor).is_err();
-            // Some of the missing replicas are better than none, unless they make two.
-            if !is_short || nodes.len() != FRAGILE || asked == FRAGILE {
+            // Adding only some replicas is better than adding none, unless the result is two.
+            if !is_short || nodes.len() != FRAGILE || requested == FRAGILE {
                 layout.try_move(topic.id, partition, &nodes, MoveReason::Replicas);
             }
         }
     }
 }
 
-/// Adds the best nodes until there are `factor`. After an error, `nodes` has those that were found.
-fn grow(
+/// Adds the best nodes to `nodes` until it has `factor`. After an error, it keeps the nodes added
+/// so far.
+fn grow/*>add_best_nodes*/(
     layout: &Layout<'_>,
     partition: &Partition,
     nodes: &mut Vec<NodeId>,
@@ -124,23 +131,24 @@ fn grow(
     Ok(())
 }
 
-/// A partition's target with at most `factor` nodes. The replicas go in the order of the planner's goals.
-fn shrunk(layout: &Layout<'_>, partition: &Partition, factor: usize) -> Vec<NodeId> {
+/// Returns the partition's target, cut to at most `factor` nodes. The replicas that are worst by
+/// the planner's goals are dropped first.
+fn shrunk/*>shrunk_target*/(layout: &Layout<'_>, partition: &Partition, factor: usize) -> Vec<NodeId> {
     let image = layout.image();
     let observed = layout.observed();
     let mut nodes = partition.target_nodes();
     while nodes.len() > factor {
-        let ranked = nodes.iter().enumerate().map(|(at, node)| {
+        let ranked = nodes.iter().enumerate().map(|(position, node)| {
             let is_new = !partition.has_replica_on(*node);
             let is_out_of_sync = !is_new && !observed.is_in_sync(partition.group, *node);
             let is_unfit = (!observed.is_reachable(*node), is_out_of_sync);
             let fill = layout.space().fill_after_moves(*node);
-            let mates = image.rack_mates(*node, &nodes);
-            // Of equals the last one goes, so the preferred leader stays.
-            (is_unfit, image.is_drained(*node), mates, is_new, fill, at)
+            let in_same_rack = image.rack_mates(*node, &nodes);
+            // On a tie the last replica is dropped, so the preferred leader stays.
+            (is_unfit, image.is_drained(*node), in_same_rack, is_new, fill, position)
         });
-        let (.., at) = ranked.max().expect("there are more than the factor");
-        nodes.remove(at);
+        let (.., position) = ranked.max().expect("there are more nodes than the factor");
+        nodes.remove(position);
     }
     nodes
 }

@@ -1,4 +1,4 @@
-//! Topics come and go.
+//! Plans the creation and deletion of topics.
 
 use std::collections::BTreeSet;
 
@@ -15,40 +15,43 @@ use crate::placement::{Placed, Placer};
 use crate::record::{LEVEL_OF_MOVES, MoveReason, Moving, Partition, Record, TopicCreated};
 use crate::{Error, Image, Kind, Topic};
 
-/// Of one topic.
+/// The most partitions that one topic may have.
 pub const PARTITIONS_PER_TOPIC_MAX: u32 = 50_000;
-/// Of the cluster: a group costs memory on every core that knows of it.
+/// The most partitions that the cluster may have. Each costs memory on every core that tracks it.
 pub const PARTITIONS_MAX: u64 = 500_000;
 
-/// A topic that is to be created.
+/// The parameters of a topic to create, as in CreateTopics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TopicSpec {
     pub name: String,
-    /// -1 takes the default, and is needed where `assignments` are given.
+    /// The number of partitions, or -1 for the default. Must be -1 with `assignments`.
     pub partitions: i32,
-    /// -1 takes the default, and is needed where `assignments` are given.
+    /// The replication factor, or -1 for the default. Must be -1 with `assignments`.
     pub replication: i16,
-    /// The nodes of each partition's replicas, by index; empty lets the cluster place them.
+    /// The replica nodes of each partition. If empty, the cluster chooses them.
     pub assignments: Vec<(PartitionIndex, Vec<NodeId>)>,
-    /// As sent: a name without a value is refused.
+    /// The topic's configuration as the client sent it. A key without a value is refused.
     pub configs: Vec<(String, Option<String>)>,
 }
 
 impl TopicSpec {
-    /// A topic of which only the name is given. That of an internal topic is complete, because the controller may run a
-    /// version that takes it for any other.
-    pub fn by_default(image: &Image, name: &str) -> Self {
-        let named = Self {
+    /// Returns the parameters for a topic of which only the name is given.
+    ///
+    /// Those of an internal topic are filled in here, because the controller may run a release that
+    /// treats it as an ordinary topic.
+    pub fn by_default/*>with_defaults*/(image: &Image, name: &str) -> Self {
+        let spec = Self {
             name: name.to_owned(),
             partitions: -1,
             replication: -1,
             ..Self::default()
         };
-        named.completed(image)
+        spec.completed(image)
     }
 
-    /// An internal topic is compacted, and has defaults of its own for all that is left open.
-    fn completed(mut self, image: &Image) -> Self {
+    /// Makes an internal topic compacted, and fills in its own defaults. Returns other topics
+    /// unchanged.
+    fn completed/*>with_internal_defaults*/(mut self, image: &Image) -> Self {
         if !is_internal(&self.name) {
             return self;
         }
@@ -67,6 +70,7 @@ impl TopicSpec {
         for (name, value) in [
             ("cleanup.policy", "compact"),
             ("compression.type", "producer"),
+            // 100 MiB.
             ("segment.bytes", "104857600"),
         ] {
             if self.configs.iter().all(|(given, _)| given != name) {
@@ -76,7 +80,7 @@ impl TopicSpec {
         self
     }
 
-    /// A dead-letter topic, as Kafka creates it by itself.
+    /// Returns the parameters with which Kafka automatically creates a dead-letter topic.
     pub fn for_dead_letters(name: &str) -> Self {
         let configs = [
             (TAKES_DEAD_LETTERS, "true"),
@@ -94,13 +98,14 @@ impl TopicSpec {
     }
 }
 
-/// What occurs more than once: Kafka refuses all of it in one request.
-pub fn repeated<T: Ord + Copy>(all: impl Iterator<Item = T>) -> BTreeSet<T> {
+/// Returns the items that occur more than once. Kafka refuses every occurrence of such an item in a
+/// request.
+pub fn repeated/*>find_duplicates*/<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
-    all.filter(|one| !seen.insert(*one)).collect_tree()
+    items.filter(|item| !seen.insert(*item)).collect_tree()
 }
 
-/// The records that create a topic under a fresh random id.
+/// Returns the records that create a topic. `id` must be a new random id.
 ///
 /// # Errors
 /// `InvalidTopic`, `TopicExists`, `InvalidPartitions`, `InvalidReplicationFactor`,
@@ -111,20 +116,20 @@ pub fn plan_create_topic(
     spec: &TopicSpec,
     id: TopicId,
 ) -> Result<Vec<Record>, Error> {
-    assert!(image.topic(id).is_none(), "ids are fresh");
+    assert!(image.topic(id).is_none(), "the topic id is already in use");
     check_topic_name(&spec.name)?;
     let spec = &spec.clone().completed(image);
     let name = &spec.name;
     if image.topic_named(name).is_some() {
-        let why = format!("topic {name} exists already");
-        return Err(Error::new(Kind::TopicExists, why));
+        let message = format!("topic {name} exists already");
+        return Err(Error::new(Kind::TopicExists, message));
     }
     if let Some(other) = image.colliding(name) {
-        let why = format!(
+        let message = format!(
             "topic {name} collides with the existing topic {}",
             other.name
         );
-        return Err(Error::new(Kind::InvalidTopic, why));
+        return Err(Error::new(Kind::InvalidTopic, message));
     }
     let replicas = if spec.assignments.is_empty() {
         placed(image, observed, spec)?
@@ -137,11 +142,12 @@ pub fn plan_create_topic(
     for (name, value) in &spec.configs {
         let (definition, value) = topic_config(name, value.as_deref())?;
         if configs.insert(definition.name.to_string(), value).is_some() {
-            let why = format!("configuration {name} is given twice");
-            return Err(Error::new(Kind::InvalidRequest, why));
+            let message = format!("configuration {name} is given twice");
+            return Err(Error::new(Kind::InvalidRequest, message));
         }
     }
     refuse(image.layers().topic_contradictions(&configs), &configs)?;
+    // Explicit assignments pin the topic, unless the request sets the balancing itself.
     let is_pinned = !spec.assignments.is_empty() && !configs.contains_key(BALANCE);
     if is_pinned && !has_pins(image) {
         configs.insert(BALANCE.to_owned(), "false".to_owned());
@@ -151,10 +157,10 @@ pub fn plan_create_topic(
         is_pinned,
     };
     let pin = (is_pinned && has_pins(image)).then_some(pin);
-    let (partitions, later) = begin(
+    let (partitions, moves) = begin(
         image,
         observed,
-        (id, 0),
+        id, 0,
         replicas,
         why_there(&spec.assignments),
     );
@@ -164,29 +170,33 @@ pub fn plan_create_topic(
         partitions,
         configs,
     });
-    Ok([created].into_iter().chain(pin).chain(later).collect())
+    Ok([created].into_iter().chain(pin).chain(moves).collect())
 }
 
-/// Within the bounds of a topic and of the cluster.
-pub(super) fn check_count(image: &Image, name: &str, have: u32, more: u32) -> Result<(), Error> {
-    if have.saturating_add(more) > PARTITIONS_PER_TOPIC_MAX {
-        let why = format!("topic {name} would exceed {PARTITIONS_PER_TOPIC_MAX} partitions");
-        return Err(Error::new(Kind::InvalidPartitions, why));
+/// Checks that a topic with `current` partitions can get `added` more within the limits of a topic
+/// and of the cluster.
+pub(super) fn check_count/*>check_partition_limits*/(image: &Image, name: &str, current: u32, added: u32) -> Result<(), Error> {
+    if current.saturating_add(added) > PARTITIONS_PER_TOPIC_MAX {
+        let message = format!("topic {name} would exceed {PARTITIONS_PER_TOPIC_MAX} partitions");
+        return Err(Error::new(Kind::InvalidPartitions, message));
     }
-    if image.partition_count() + u64::from(more) > PARTITIONS_MAX {
-        let why = format!("the cluster would exceed {PARTITIONS_MAX} partitions");
-        return Err(Error::new(Kind::PolicyViolation, why));
+    if image.partition_count() + u64::from(added) > PARTITIONS_MAX {
+        let message = format!("the cluster would exceed {PARTITIONS_MAX} partitions");
+        return Err(Error::new(Kind::PolicyViolation, message));
     }
     Ok(())
 }
 
-/// New partitions as they begin, and the records that give them more members afterwards. A group needs a majority to
-/// begin, so those that can't be reached are no members yet where the others would be none. `first` is the index of the
-/// first one.
-pub(super) fn begin(
+/// Turns placements into new partitions, numbered from `first_index`. Also returns the moves that
+/// add their unreachable replicas later.
+///
+/// A Raft group needs a majority to start. So a partition without a reachable majority starts with
+/// only its reachable nodes.
+pub(super) fn begin/*>build_partitions*/(
     image: &Image,
     observed: &Observed,
-    (topic, first): (TopicId, u32),
+    topic: TopicId,
+    first_index: u32,
     placed: Vec<Placed>,
     reason: MoveReason,
 ) -> (Vec<Partition>, Vec<Record>) {
@@ -195,8 +205,8 @@ pub(super) fn begin(
         node,
         id: ids.next().expect("2^64 ids are enough"),
     };
-    let mut later = Vec::new();
-    let placed = placed.into_iter().zip(first..);
+    let mut moves = Vec::new();
+    let placed = placed.into_iter().zip(first_index..);
     let partitions = placed.map(|(placed, index)| {
         let mut partition = Partition {
             index: PartitionIndex(i32::try_from(index).expect("counts are bounded")),
@@ -211,18 +221,19 @@ pub(super) fn begin(
                 reason,
                 epoch: 0,
             };
-            later.push(record(topic, &partition, moving));
+            moves.push(record(topic, &partition, moving));
             partition
                 .replicas
                 .retain(|m| !observed.unreachable.contains(&m.node));
         }
         partition
     });
-    (partitions.collect(), later)
+    (partitions.collect(), moves)
 }
 
-/// Nodes that somebody has named are waited for, however long they are away.
-pub(super) fn why_there<T>(assignments: &[T]) -> MoveReason {
+/// Returns the reason for the moves that complete new partitions. With explicit assignments, such a
+/// move waits for its nodes however long they are down.
+pub(super) fn why_there/*>initial_move_reason*/<T>(assignments: &[T]) -> MoveReason {
     if assignments.is_empty() {
         MoveReason::Replicas
     } else {
@@ -230,10 +241,12 @@ pub(super) fn why_there<T>(assignments: &[T]) -> MoveReason {
     }
 }
 
-/// The built-in default asks for no more replicas than there are nodes, because the cluster may have shrunk. What somebody
-/// has set counts as it is.
+/// Returns the replication factor for a topic that specifies none.
+///
+/// The built-in default is capped at the number of nodes, because the cluster may have shrunk. A
+/// configured value applies as it is.
 fn default_replication(image: &Image) -> usize {
-    let definition = broker_definition("default.replication.factor").expect("a name of the table");
+    let definition = broker_definition("default.replication.factor").expect("the key is defined");
     let mut values = image.layers().broker_values(definition);
     let is_built_in = values
         .next()
@@ -246,14 +259,15 @@ fn default_replication(image: &Image) -> usize {
     }
 }
 
-fn placed(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
+/// Chooses nodes and cores for the partitions of a new topic without assignments.
+fn placed/*>place_automatically*/(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
     let count = match spec.partitions {
         -1 => image.broker_settings().partitions_default,
         count => u32::try_from(count).unwrap_or(0),
     };
     if count == 0 {
-        let why = "the number of partitions must be positive, or -1 for the default";
-        return Err(Error::new(Kind::InvalidPartitions, why));
+        let message = "the number of partitions must be positive, or -1 for the default";
+        return Err(Error::new(Kind::InvalidPartitions, message));
     }
     check_count(image, &spec.name, 0, count)?;
     let replication = match spec.replication {
@@ -261,23 +275,24 @@ fn placed(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Pl
         count => usize::try_from(count).unwrap_or(0),
     };
     if replication == 0 {
-        let why = "the replication factor must be positive, or -1 for the default";
-        return Err(Error::new(Kind::InvalidReplicationFactor, why));
+        let message = "the replication factor must be positive, or -1 for the default";
+        return Err(Error::new(Kind::InvalidReplicationFactor, message));
     }
     Placer::new(image, observed, &[]).spread(count, count, replication)
 }
 
-fn assigned(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
+/// Validates a new topic's explicit assignments, and chooses a core for each partition.
+fn assigned/*>place_as_assigned*/(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
     if spec.partitions != -1 || spec.replication != -1 {
-        let why = "with assignments, the number of partitions and the replication factor are -1";
-        return Err(Error::new(Kind::InvalidRequest, why));
+        let message = "with assignments, the number of partitions and the replication factor must be -1";
+        return Err(Error::new(Kind::InvalidRequest, message));
     }
     let mut assignments = spec.assignments.clone();
     assignments.cold_sort_by_key(|(index, _)| *index);
     for ((index, _), expected) in assignments.iter().zip(0..) {
         if index.0 != expected {
-            let why = "assignments must name each partition once, from 0 on without a gap";
-            return Err(Error::new(Kind::InvalidReplicaAssignment, why));
+            let message = "assignments must name each partition once, from 0 on without a gap";
+            return Err(Error::new(Kind::InvalidReplicaAssignment, message));
         }
     }
     let replicas: Vec<Vec<NodeId>> = assignments.into_iter().map(|(_, nodes)| nodes).collect();
@@ -289,20 +304,20 @@ fn assigned(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<
     Ok(replicas.iter().map(|nodes| placer.assign(nodes)).collect())
 }
 
-/// Every partition has `replication` distinct replicas on nodes that exist.
+/// Checks that each partition has `replication` replicas on distinct, registered nodes.
 pub(super) fn check_assignments(
     image: &Image,
     replicas: &[Vec<NodeId>],
     replication: usize,
 ) -> Result<(), Error> {
-    let refuse = |why: String| Err(Error::new(Kind::InvalidReplicaAssignment, why));
+    let refuse = |message: String| Err(Error::new(Kind::InvalidReplicaAssignment, message));
     for nodes in replicas {
         if nodes.is_empty() {
             return refuse("an assignment has no replicas".into());
         }
         if nodes.len() != replication {
-            let have = nodes.len();
-            return refuse(format!("{replication} replicas are expected, not {have}"));
+            let actual = nodes.len();
+            return refuse(format!("{replication} replicas are expected, not {actual}"));
         }
         let mut seen = BTreeSet::new();
         for node in nodes {
@@ -317,7 +332,7 @@ pub(super) fn check_assignments(
     Ok(())
 }
 
-/// Each new partition has a node that can begin with it.
+/// Checks that each new partition has at least one reachable node to start on.
 pub(super) fn check_reachable(observed: &Observed, replicas: &[Vec<NodeId>]) -> Result<(), Error> {
     let is_lost =
         |nodes: &&Vec<NodeId>| nodes.iter().all(|node| observed.unreachable.contains(node));
@@ -325,27 +340,28 @@ pub(super) fn check_reachable(observed: &Observed, replicas: &[Vec<NodeId>]) -> 
         None => Ok(()),
         Some(nodes) => {
             let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-            let why = format!("broker {} can't be reached", nodes.join(" and "));
-            Err(Error::new(Kind::InvalidReplicaAssignment, why))
+            let message = format!("broker {} can't be reached", nodes.join(" and "));
+            Err(Error::new(Kind::InvalidReplicaAssignment, message))
         }
     }
 }
 
-/// The records that delete a topic.
+/// Returns the records that delete a topic.
 ///
 /// # Errors
 /// `UnknownTopicId`, `DeletionDisabled`.
 pub fn plan_delete_topic(image: &Image, id: TopicId) -> Result<Vec<Record>, Error> {
     if !image.broker_settings().delete_topics {
-        let why = "deleting topics is switched off (delete.topic.enable)";
-        return Err(Error::new(Kind::DeletionDisabled, why));
+        let message = "deleting topics is switched off (delete.topic.enable)";
+        return Err(Error::new(Kind::DeletionDisabled, message));
     }
     let mut records = vec![Record::TopicDeleted(id)];
     records.extend(exclude_deleted(image, topic_of(image, id)?));
     Ok(records)
 }
 
-pub(super) fn topic_of(image: &Image, id: TopicId) -> Result<&Topic, Error> {
+/// Returns the topic with this id, or an `UnknownTopicId` error.
+pub(super) fn topic_of/*>require_topic_by_id*/(image: &Image, id: TopicId) -> Result<&Topic, Error> {
     let unknown = || Error::new(Kind::UnknownTopicId, format!("no topic has the id {id}"));
     image.topic(id).ok_or_else(unknown)
 }

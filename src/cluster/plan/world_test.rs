@@ -1,4 +1,5 @@
-//! For tests of the planner: a cluster with racks and disks, whose moves arrive when the test says so.
+//! A model cluster with racks and disks for the planner's tests. The test decides when moves
+//! complete.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +13,23 @@ use crate::{
     plan_steps,
 };
 
-/// A disk that no test fills.
-pub(super) const LARGE: u64 = 1 << 40;
+/// A disk capacity that no test fills.
+pub(super) const LARGE/*>LARGE_DISK_BYTES*/: u64 = 1 << 40;
 
-pub(super) struct World {
+/// A metadata image, with the disks and partition sizes from which the nodes' reports are computed.
+pub(super) struct World/*>ModelCluster*/ {
     pub(super) image: Image,
     pub(super) observed: Observed,
+    /// The disk capacity of each node, in bytes.
     pub(super) capacities: BTreeMap<NodeId, u64>,
-    /// Of each replica of a partition.
+    /// The size of one replica of each partition.
     pub(super) bytes: BTreeMap<GroupId, u64>,
-    topics: u8,
+    topics/*>topic_count*/: u8,
 }
 
 impl World {
-    /// A node with a large disk in each of these racks, from id 0 on. An empty name is no rack.
+    /// Creates one node with a large disk per element of `racks`, with ids from 0. An empty name
+    /// means no rack.
     pub(super) fn new(racks: &[&str]) -> Self {
         let mut world = Self {
             image: cluster(0),
@@ -62,11 +66,11 @@ impl World {
         NodeId(n)
     }
 
-    /// Each node reports its disk.
-    pub(super) fn measure(&mut self) {
+    /// Updates each node's disk report.
+    pub(super) fn measure/*>report_disks*/(&mut self) {
         for (node, capacity_bytes) in self.capacities.clone() {
-            let here = self.partitions().filter(|p| p.has_replica_on(node));
-            let sizes = here.map(|partition| ReplicaSize {
+            let hosted = self.partitions().filter(|p| p.has_replica_on(node));
+            let sizes = hosted.map(|partition| ReplicaSize {
                 group: partition.group,
                 bytes: self.bytes_of(partition),
                 is_complete: true,
@@ -86,11 +90,11 @@ impl World {
         self.bytes.get(&partition.group).copied().unwrap_or(0)
     }
 
-    /// What a node holds after the moves under way.
+    /// Returns the bytes that a node holds after the moves in progress.
     pub(super) fn target_bytes(&self, node: NodeId) -> u64 {
-        let here = self.partitions();
-        let here = here.filter(|p| p.target().iter().any(|m| m.node == node));
-        here.map(|partition| self.bytes_of(partition)).sum()
+        let hosted = self.partitions();
+        let hosted = hosted.filter(|p| p.target().iter().any(|m| m.node == node));
+        hosted.map(|partition| self.bytes_of(partition)).sum()
     }
 
     pub(super) fn create(&mut self, spec: &TopicSpec) -> Result<TopicId, Error> {
@@ -100,8 +104,8 @@ impl World {
         Ok(id(self.topics))
     }
 
-    /// A topic whose partitions have so many bytes each.
-    pub(super) fn topic(
+    /// Creates a topic with `bytes` in each partition.
+    pub(super) fn topic/*>add_topic*/(
         &mut self,
         name: &str,
         partitions: i32,
@@ -132,27 +136,29 @@ impl World {
         Ok(())
     }
 
-    /// Whether a majority of these nodes can acknowledge records of a partition, once new replicas have caught up.
+    /// Returns whether a majority of `nodes` can acknowledge the partition's records, once new
+    /// replicas have caught up.
     pub(super) fn has_quorum(&self, partition: &Partition, nodes: &[NodeId]) -> bool {
-        let works = |node: &&NodeId| {
+        let can_acknowledge = |node: &&NodeId| {
             let lags = self
                 .observed
                 .out_of_sync
                 .contains(&(partition.group, **node));
             !(self.observed.unreachable.contains(node) || lags && partition.has_replica_on(**node))
         };
-        2 * nodes.iter().filter(works).count() > nodes.len()
+        2 * nodes.iter().filter(can_acknowledge).count() > nodes.len()
     }
 
-    /// Ends the moves that `is_due` chooses, if they can end. True if one has ended.
-    pub(super) fn arrive(&mut self, mut is_due: impl FnMut() -> bool) -> bool {
+    /// Completes the moves that can finish and that `is_due` selects. Returns whether there were
+    /// any.
+    pub(super) fn arrive/*>complete_moves*/(&mut self, mut is_due: impl FnMut() -> bool) -> bool {
         let mut records = Vec::new();
         for (topic, partition, moving) in self.image.moves() {
             let nodes = partition.target_nodes();
-            let comes = |node: &NodeId| {
+            let is_available = |node: &NodeId| {
                 partition.has_replica_on(*node) || !self.observed.unreachable.contains(node)
             };
-            let can_end = nodes.iter().all(comes)
+            let can_end = nodes.iter().all(is_available)
                 && self.has_quorum(partition, &nodes)
                 && self.has_quorum(partition, &partition.replica_nodes());
             if can_end && is_due() {
@@ -171,9 +177,9 @@ impl World {
         !records.is_empty()
     }
 
-    /// Lets the planner work until it has nothing to do.
+    /// Runs the planner and completes its moves until it has nothing to do.
     #[track_caller]
-    pub(super) fn settle(&mut self) {
+    pub(super) fn settle/*>run_until_idle*/(&mut self) {
         for _ in 0..1_000 {
             let records = plan_steps(&self.image, &self.observed);
             self.apply(&records);
@@ -186,12 +192,12 @@ impl World {
         panic!("the planner never ends");
     }
 
-    /// How many pairs of these nodes share a rack.
+    /// Returns how many pairs of these nodes share a rack.
     pub(super) fn rack_pairs(&self, nodes: &[NodeId]) -> usize {
         let rack = |node: &NodeId| self.image.node(*node).and_then(|node| node.rack.as_ref());
-        let pairs = nodes.iter().enumerate().map(|(at, one)| {
-            let is_mate = |other: &&NodeId| rack(one).is_some() && rack(one) == rack(other);
-            nodes[..at].iter().filter(is_mate).count()
+        let pairs = nodes.iter().enumerate().map(|(index, first)| {
+            let shares_rack = |other: &&NodeId| rack(first).is_some() && rack(first) == rack(other);
+            nodes[..index].iter().filter(shares_rack).count()
         });
         pairs.sum()
     }

@@ -1,4 +1,4 @@
-//! One ACL, and the filters that select some (KIP-140, KIP-290).
+//! ACL bindings, and the filters that select them (KIP-140, KIP-290).
 
 use core::net::IpAddr;
 use std::fmt;
@@ -11,31 +11,36 @@ use crate::{Error, Kind};
 /// The name of the only resource of the type [`ResourceType::Cluster`].
 pub const CLUSTER_RESOURCE: &str = "kafka-cluster";
 
-/// As a literal name or as a host, it matches all.
+/// The literal resource name or host that matches all.
 pub(super) const WILDCARD: &str = "*";
 
-/// Of an ACL's name, principal and host, each. The subject of a certificate can have some hundred bytes.
-const TEXT_BYTES_MAX: usize = 2048;
+/// The longest name, principal or host of an ACL. The subject of a certificate can have several
+/// hundred bytes.
+const TEXT_BYTES_MAX/*>FIELD_BYTES_MAX*/: usize = 2048;
 
-/// One rule. ACLs are ordered by their resources first.
+/// A rule that allows or denies a principal one operation on the matching resources. ACLs sort by
+/// resource first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Acl {
     pub resource_type: ResourceType,
     pub pattern_type: PatternType,
+    /// The resource's name or name prefix. The literal `*` matches all resources of the type.
     pub name: String,
-    /// `User:NAME`, or `User:*` for everybody.
+    /// The principal as `User:NAME`, or `User:*` for all users.
     pub principal: String,
-    /// `*`, an address, or a range in CIDR notation. As in Kafka, a host name is stored and matches no client.
+    /// The client host: `*`, an IP address, or a range in CIDR notation. As in Kafka, a host name
+    /// is stored but matches no client.
     pub host: String,
     pub operation: AclOperation,
     pub permission: Permission,
 }
 
-/// Selects ACLs. A field that is `None` matches all.
+/// The filter of DescribeAcls and DeleteAcls. A field that is `None` matches every ACL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct AclFilter<'a> {
     pub resource_type: Option<ResourceType>,
     pub pattern: PatternFilter,
+    /// The resource name, which is compared as `pattern` specifies.
     pub name: Option<&'a str>,
     pub principal: Option<&'a str>,
     pub host: Option<&'a str>,
@@ -43,6 +48,7 @@ pub struct AclFilter<'a> {
     pub permission: Option<Permission>,
 }
 
+/// The way in which an [`AclFilter`] compares its name with an ACL's resource pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum PatternFilter {
     /// ACLs that have the filter's name, of either pattern type.
@@ -50,22 +56,28 @@ pub enum PatternFilter {
     Any,
     /// ACLs that apply to a resource with the filter's name.
     Match,
+    /// ACLs that have the filter's name and this pattern type.
     Only(PatternType),
 }
 
-/// The addresses that an ACL's host stands for.
+/// The parsed host of an ACL: the client addresses that it matches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Hosts {
+pub(super) enum Hosts/*>HostMatcher*/ {
+    /// The wildcard, which matches every address.
     All,
+    /// A CIDR range, or a single address.
     Range(IpNet),
+    /// A host name or an invalid range, which matches no address.
     None,
 }
 
 impl Acl {
+    /// Validates the ACL before it is stored.
+    ///
     /// # Errors
-    /// `InvalidRequest` if the ACL can't be stored.
+    /// `InvalidRequest` if a field is empty, too long or malformed.
     pub fn check(&self) -> Result<(), Error> {
-        let refuse = |why: String| Err(Error::new(Kind::InvalidRequest, why));
+        let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
         let name = &self.name;
         let principal = &self.principal;
         let host = &self.host;
@@ -92,27 +104,29 @@ impl Acl {
         }
         if host.contains('/') && Hosts::of(host) == Hosts::None {
             return refuse(format!(
-                "the host {host:?} is no address range: write it like 192.0.2.0/24 or 2001:db8::/32"
+                "the host {host:?} is not an address range: write it like 192.0.2.0/24 or 2001:db8::/32"
             ));
         }
         Ok(())
     }
 
-    /// Whether it applies to the resource of its type that has this name.
-    pub(super) fn covers(&self, name: &str) -> bool {
+    /// Returns whether the ACL's pattern matches the resource `name`. The resource type is not
+    /// compared.
+    pub(super) fn covers/*>matches_resource_name*/(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.name),
         }
     }
 
+    /// Returns the total length of the name, principal and host.
     pub(super) fn text_bytes(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len()
     }
 }
 
 impl fmt::Display for Acl {
-    /// As in `allow User:billing from * to Read Topic orders-*`.
+    /// Formats the ACL as in `allow User:billing from * to Read Topic orders-*`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let permission = match self.permission {
             Permission::Allow => "allow",
@@ -135,6 +149,7 @@ impl fmt::Display for Acl {
 }
 
 impl AclFilter<'_> {
+    /// Returns whether `acl` meets all conditions of the filter.
     pub fn matches(&self, acl: &Acl) -> bool {
         let has_name = || self.name.is_none_or(|name| name == acl.name);
         let has_pattern = match self.pattern {
@@ -152,20 +167,23 @@ impl AclFilter<'_> {
 }
 
 impl Hosts {
-    pub(super) fn of(host: &str) -> Self {
+    /// Parses the `host` field of an ACL.
+    pub(super) fn of/*>parse*/(host: &str) -> Self {
         if host == WILDCARD {
             return Self::All;
         }
         if let Ok(address) = host.parse::<IpAddr>() {
             return Self::Range(address.to_canonical().into());
         }
-        // Clients of IPv4 are compared by their IPv4 addresses, so a range of mapped addresses would match nobody.
+        // IPv4 clients are compared by their IPv4 addresses, so a range of IPv4-mapped addresses
+        // would match none.
         match host.parse::<IpNet>() {
             Ok(range) if range.addr().to_canonical() == range.addr() => Self::Range(range),
             _ => Self::None,
         }
     }
 
+    /// Returns whether a client's address matches. An IPv4-mapped address counts as IPv4.
     pub(super) fn contains(self, address: IpAddr) -> bool {
         match self {
             Self::All => true,

@@ -1,7 +1,7 @@
-//! All ACLs, and what they decide. The rules are those of Kafka's `StandardAuthorizer`.
+//! Stores the ACLs, and authorizes requests by the rules of Kafka's `StandardAuthorizer`.
 //!
-//! ACLs are kept by principal, and each principal's are sorted by resource. So a decision looks at two principals, the
-//! requester and `User:*`, and finds the ACLs of a resource by binary searches. It allocates nothing.
+//! ACLs are grouped by principal, and sorted by resource within each group. A decision searches two
+//! groups, the requester's and that of `User:*`, with binary searches. It allocates nothing.
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
@@ -13,40 +13,50 @@ use super::acl::{Acl, AclFilter, Hosts, WILDCARD};
 use crate::acl_terms::{AclOperation, PatternType, Permission, ResourceType};
 use crate::{Error, Kind};
 
-/// A snapshot of the metadata is one entry of its log, so the number of ACLs and the sum of their texts are bounded.
+/// The most ACLs that a cluster may have. They are bounded because a snapshot of the metadata is
+/// one log entry.
 const ACLS_MAX: usize = 50_000;
+/// The most bytes that the names, principals and hosts of all ACLs may take together.
 const TEXT_BYTES_MAX: usize = 4 << 20;
+/// The estimated bytes that an ACL takes in a message, in addition to its strings.
+const ACL_OVERHEAD_BYTES: usize = 16;
 
-const EVERYBODY: &str = "User:*";
+const EVERYBODY/*>WILDCARD_PRINCIPAL*/: &str = "User:*";
 
-/// A clone shares the ACLs of each principal.
+/// All ACLs of the cluster, indexed for authorization. Clones share each principal's ACLs until
+/// those change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Acls {
+    /// Each principal's ACLs, sorted by resource type, pattern type and name.
     by_principal: BTreeMap<Arc<str>, Arc<Vec<Arc<Rule>>>>,
+    /// The number of ACLs over all principals.
     count: usize,
+    /// The total length of the names, principals and hosts of all ACLs.
     text_bytes: usize,
+    /// The number of changes to the ACLs so far.
     pub(super) revision: u64,
 }
 
-/// A client that asks for something.
+/// The principal and address of a client whose request is being authorized.
 #[derive(Clone, Copy, Debug)]
 pub struct Requester<'a> {
     pub principal: &'a Principal,
     pub address: IpAddr,
 }
 
-/// With the ACL that has decided.
+/// The outcome of an authorization, with the ACL that has determined it.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Decision<'a> {
+pub enum Decision/*>AclDecision*/<'a> {
     Allowed(&'a Acl),
     Denied(&'a Acl),
     /// No ACL applies, so the request is refused.
     NoAcl,
 }
 
+/// An ACL with its host parsed in advance.
 #[derive(PartialEq, Eq, Debug)]
-struct Rule {
+struct Rule/*>ParsedAcl*/ {
     acl: Acl,
     hosts: Hosts,
 }
@@ -56,6 +66,7 @@ impl<'a> Decision<'a> {
         matches!(self, Self::Allowed(_))
     }
 
+    /// Returns the ACL that has allowed or denied the request, if any.
     pub fn acl(self) -> Option<&'a Acl> {
         match self {
             Self::Allowed(acl) | Self::Denied(acl) => Some(acl),
@@ -65,48 +76,51 @@ impl<'a> Decision<'a> {
 }
 
 impl Acls {
-    /// Any ACL that denies wins. Otherwise an ACL must allow the operation, or one that implies it.
+    /// Decides whether `requester` may perform `operation` on the named resource.
+    ///
+    /// Any matching deny wins. Otherwise an ACL must allow the operation, or one that implies it.
     pub fn authorize(
         &self,
-        who: Requester<'_>,
+        requester: Requester<'_>,
         operation: AclOperation,
         resource_type: ResourceType,
         name: &str,
     ) -> Decision<'_> {
         let rules = self
-            .rules_for(who, resource_type)
+            .rules_for(requester, resource_type)
             .flat_map(|[literal, prefixed]| {
                 let literal = named(literal, name).iter().chain(named(literal, WILDCARD));
                 literal.chain(prefixes(prefixed, name))
             });
-        decide(rules, who, operation)
+        decide(rules, requester, operation)
     }
 
-    /// Whether there is a name, of an existing resource or not, for which the operation is allowed.
+    /// Decides whether `requester` may perform `operation` on at least one resource of this type,
+    /// existing or not.
     pub fn authorize_any(
         &self,
-        who: Requester<'_>,
+        requester: Requester<'_>,
         operation: AclOperation,
         resource_type: ResourceType,
     ) -> Decision<'_> {
-        let allowing = self.rules_for(who, resource_type).flatten().flatten();
+        let allowing = self.rules_for(requester, resource_type).flatten().flatten();
         let allowing = allowing.filter(|rule| rule.acl.permission == Permission::Allow);
         let mut decision = Decision::NoAcl;
-        for rule in allowing.filter(|rule| rule.applies(who, operation)) {
+        for rule in allowing.filter(|rule| rule.applies(requester, operation)) {
             let name = rule.acl.name.as_str();
             // Only a prefix or the wildcard can deny all the names that a prefix or the wildcard allows.
-            let (exact, start) = match rule.acl.pattern_type {
+            let (exact, prefix) = match rule.acl.pattern_type {
                 PatternType::Literal if name == WILDCARD => ("", ""),
                 PatternType::Literal => (name, name),
                 PatternType::Prefixed => ("", name),
             };
-            let around = self
-                .rules_for(who, resource_type)
+            let covering = self
+                .rules_for(requester, resource_type)
                 .flat_map(|[literal, prefixed]| {
                     let literal = named(literal, exact).iter().chain(named(literal, WILDCARD));
-                    literal.chain(prefixes(prefixed, start))
+                    literal.chain(prefixes(prefixed, prefix))
                 });
-            match decide(around, who, operation) {
+            match decide(covering, requester, operation) {
                 denied @ Decision::Denied(_) => decision = denied,
                 _ => return Decision::Allowed(&rule.acl),
             }
@@ -114,19 +128,20 @@ impl Acls {
         decision
     }
 
-    /// By principal, then by resource.
+    /// Returns all ACLs, ordered by principal and then by resource.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         let rules = self.by_principal.values().flat_map(|rules| rules.iter());
         rules.map(|rule| &rule.acl)
     }
 
+    /// Returns the ACLs that `filter` selects.
     pub fn matching(&self, filter: &AclFilter<'_>) -> Vec<&Acl> {
         let matches = |acl: &&Acl| filter.matches(acl);
         let Some(principal) = filter.principal else {
             return self.iter().filter(matches).collect();
         };
-        let own = self.rules_of(principal).iter();
-        own.map(|rule| &rule.acl).filter(matches).collect()
+        let rules = self.rules_of(principal).iter();
+        rules.map(|rule| &rule.acl).filter(matches).collect()
     }
 
     pub fn contains(&self, acl: &Acl) -> bool {
@@ -141,45 +156,49 @@ impl Acls {
         self.count == 0
     }
 
-    /// About what all ACLs take in a message.
-    pub fn bytes(&self) -> usize {
-        self.text_bytes + self.count * 16
+    /// Returns the approximate size of all ACLs in a message.
+    pub fn bytes/*>estimated_bytes*/(&self) -> usize {
+        self.text_bytes + self.count * ACL_OVERHEAD_BYTES
     }
 
+    /// Returns a number that increases with each change of the ACLs, and is the same on all nodes.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Refuses one more ACL if the cluster has as many as it may.
-    pub(super) fn check_space(&self, acl: &Acl) -> Result<(), Error> {
+    /// Checks that adding `acl` stays within the cluster's limits.
+    pub(super) fn check_space/*>check_capacity*/(&self, acl: &Acl) -> Result<(), Error> {
         if self.count < ACLS_MAX && self.text_bytes + acl.text_bytes() <= TEXT_BYTES_MAX {
             return Ok(());
         }
-        let why = format!(
+        let message = format!(
             "a cluster has at most {ACLS_MAX} ACLs, with {} MiB of names: delete some, or replace many by one \
              with a prefix",
             TEXT_BYTES_MAX >> 20
         );
-        Err(Error::new(Kind::PolicyViolation, why))
+        Err(Error::new(Kind::PolicyViolation, message))
     }
 
+    /// Adds an ACL, unless it exists. The caller updates the revision.
     pub(super) fn insert(&mut self, acl: &Acl) {
         let rules = self.by_principal.entry(acl.principal.as_str().into());
         let rules = Arc::make_mut(rules.or_default());
-        if let Err(at) = place(rules, acl) {
-            let (acl, hosts) = (acl.clone(), Hosts::of(&acl.host));
+        if let Err(index) = place(rules, acl) {
+            let acl = acl.clone();
+            let hosts = Hosts::of(&acl.host);
             self.count += 1;
             self.text_bytes += acl.text_bytes();
-            rules.insert(at, Arc::new(Rule { acl, hosts }));
+            rules.insert(index, Arc::new(Rule { acl, hosts }));
         }
     }
 
+    /// Removes an ACL, if it exists. The caller updates the revision.
     pub(super) fn remove(&mut self, acl: &Acl) {
         let Some(rules) = self.by_principal.get_mut(acl.principal.as_str()) else {
             return;
         };
-        if let Ok(at) = place(rules, acl) {
-            Arc::make_mut(rules).remove(at);
+        if let Ok(index) = place(rules, acl) {
+            Arc::make_mut(rules).remove(index);
             self.count -= 1;
             self.text_bytes -= acl.text_bytes();
         }
@@ -188,43 +207,49 @@ impl Acls {
         }
     }
 
+    /// Returns the sorted ACLs of exactly this principal.
     fn rules_of(&self, principal: &str) -> &[Arc<Rule>] {
         self.by_principal.get(principal).map_or(&[], |rules| rules)
     }
 
-    /// The literal and the prefixed rules about one type of resource: the requester's, then everybody's.
+    /// Returns the `[literal, prefixed]` ACLs for one resource type: first the requester's, then
+    /// those of `User:*`.
     fn rules_for(
         &self,
-        who: Requester<'_>,
+        requester: Requester<'_>,
         resource_type: ResourceType,
     ) -> std::array::IntoIter<[&[Arc<Rule>]; 2], 2> {
-        let of = |principal| {
+        let split = |principal| {
             let rules = self.rules_of(principal);
             let rules = &rules[rules.partition_point(|r| r.acl.resource_type < resource_type)..];
             let rules = &rules[..rules.partition_point(|r| r.acl.resource_type == resource_type)];
             let literals = rules.partition_point(|r| r.acl.pattern_type == PatternType::Literal);
             [&rules[..literals], &rules[literals..]]
         };
-        [of(who.principal.as_str()), of(EVERYBODY)].into_iter()
+        [split(requester.principal.as_str()), split(EVERYBODY)].into_iter()
     }
 }
 
 impl Rule {
-    fn applies(&self, who: Requester<'_>, operation: AclOperation) -> bool {
-        let own = self.acl.operation;
-        let is_implied = self.acl.permission == Permission::Allow && own.implies(operation);
-        (own == operation || own == AclOperation::All || is_implied)
-            && self.hosts.contains(who.address)
+    /// Returns whether the ACL matches the operation and the requester's address. Only an allow
+    /// implies other operations.
+    fn applies(&self, requester: Requester<'_>, operation: AclOperation) -> bool {
+        let listed = self.acl.operation;
+        let is_implied = self.acl.permission == Permission::Allow && listed.implies(operation);
+        (listed == operation || listed == AclOperation::All || is_implied)
+            && self.hosts.contains(requester.address)
     }
 }
 
+/// Returns the first of `rules` that denies the operation, or else the first that allows it. The
+/// rules must match the principal and the resource.
 fn decide<'a>(
     rules: impl Iterator<Item = &'a Arc<Rule>>,
-    who: Requester<'_>,
+    requester: Requester<'_>,
     operation: AclOperation,
 ) -> Decision<'a> {
     let mut allowing = None;
-    for rule in rules.filter(|rule| rule.applies(who, operation)) {
+    for rule in rules.filter(|rule| rule.applies(requester, operation)) {
         match rule.acl.permission {
             Permission::Deny => return Decision::Denied(&rule.acl),
             Permission::Allow => allowing = allowing.or(Some(&rule.acl)),
@@ -233,31 +258,33 @@ fn decide<'a>(
     allowing.map_or(Decision::NoAcl, Decision::Allowed)
 }
 
-fn place(rules: &[Arc<Rule>], acl: &Acl) -> Result<usize, usize> {
+/// Returns the index of `acl` in the sorted `rules`, or as `Err` the index at which to insert it.
+fn place/*>search_rules*/(rules: &[Arc<Rule>], acl: &Acl) -> Result<usize, usize> {
     rules.binary_search_by(|rule| rule.acl.cmp(acl))
 }
 
-/// Of rules that are sorted by name, those with this name.
-fn named<'a>(rules: &'a [Arc<Rule>], name: &str) -> &'a [Arc<Rule>] {
+/// Returns the rules with exactly this resource name. `rules` must be sorted by name.
+fn named/*>rules_with_name*/<'a>(rules: &'a [Arc<Rule>], name: &str) -> &'a [Arc<Rule>] {
     let rules = &rules[rules.partition_point(|rule| rule.acl.name.as_str() < name)..];
     &rules[..rules.partition_point(|rule| rule.acl.name == name)]
 }
 
-/// Of rules that are sorted by name, those whose names are prefixes of `name`, the longest first.
+/// Returns the rules whose resource names are prefixes of `name`, the longest first. `rules` must
+/// be sorted by name.
 ///
 /// Every prefix of `orders-eu` sorts at or before it. If the last rule there is `orders-ch`, no prefix longer than the
 /// common `orders-` is left, so the search goes on from there. Each step shortens the name or yields a rule.
-fn prefixes<'a>(mut rules: &'a [Arc<Rule>], name: &str) -> impl Iterator<Item = &'a Arc<Rule>> {
+fn prefixes/*>rules_with_prefix_of*/<'a>(mut rules: &'a [Arc<Rule>], name: &str) -> impl Iterator<Item = &'a Arc<Rule>> {
     let mut name = name.as_bytes();
     std::iter::from_fn(move || {
         loop {
             let end = rules.partition_point(|rule| rule.acl.name.as_bytes() <= name);
             let (last, before) = rules[..end].split_last()?;
             rules = before;
-            let own = last.acl.name.as_bytes();
-            let common = own.iter().zip(name).take_while(|(a, b)| a == b).count();
+            let rule_name = last.acl.name.as_bytes();
+            let common = rule_name.iter().zip(name).take_while(|(a, b)| a == b).count();
             name = &name[..common];
-            if common == own.len() {
+            if common == rule_name.len() {
                 return Some(last);
             }
         }

@@ -1,11 +1,11 @@
-//! Kafka's rules by examples, and the index against a search through all ACLs.
+//! Tests Kafka's authorization rules by example, and compares the index with a linear search.
 
 use corelog_base::Random;
 
 use super::*;
 use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 
-/// Reads what an ACL displays, such as `allow User:ann from * to Read Topic orders-*`.
+/// Parses the display form of an ACL, such as `allow User:ann from * to Read Topic orders-*`.
 fn acl(text: &str) -> Acl {
     let words: Vec<&str> = text.split(' ').collect();
     let prefix = words[7].strip_suffix('*').filter(|name| !name.is_empty());
@@ -32,17 +32,17 @@ fn acl(text: &str) -> Acl {
 }
 
 fn acls(texts: &[&str]) -> Acls {
-    let mut all = Acls::default();
-    texts.iter().for_each(|text| all.insert(&acl(text)));
-    all
+    let mut index = Acls::default();
+    texts.iter().for_each(|text| index.insert(&acl(text)));
+    index
 }
 
-fn from<'a>(principal: &'a Principal, address: &str) -> Requester<'a> {
+fn from/*>client_at*/<'a>(principal: &'a Principal, address: &str) -> Requester<'a> {
     let address = address.parse().unwrap();
     Requester { principal, address }
 }
 
-fn may(acls: &Acls, operation: AclOperation, topic: &str) -> bool {
+fn may/*>is_allowed*/(acls: &Acls, operation: AclOperation, topic: &str) -> bool {
     let ann = Principal::user("ann");
     let decision = acls.authorize(from(&ann, "::1"), operation, ResourceType::Topic, topic);
     decision.is_allowed()
@@ -56,28 +56,28 @@ fn a_deny_wins_and_the_decision_names_its_acl() {
         "allow User:ann from * to Read Group *",
         "allow User:bob from * to Read Topic *",
     ];
-    let all = acls(&texts);
+    let index = acls(&texts);
     let ann = Principal::user("ann");
-    let ask = |op, name| all.authorize(from(&ann, "::1"), op, ResourceType::Topic, name);
-    assert_eq!(ask(Write, "orders-us"), Decision::Allowed(&acl(texts[0])));
-    assert_eq!(ask(Write, "orders-eu"), Decision::Denied(&acl(texts[1])));
-    assert_eq!(ask(Read, "orders-eu"), Decision::Allowed(&acl(texts[0])));
-    assert_eq!(ask(Read, "orders"), Decision::NoAcl);
+    let authorize = |op, name| index.authorize(from(&ann, "::1"), op, ResourceType::Topic, name);
+    assert_eq!(authorize(Write, "orders-us"), Decision::Allowed(&acl(texts[0])));
+    assert_eq!(authorize(Write, "orders-eu"), Decision::Denied(&acl(texts[1])));
+    assert_eq!(authorize(Read, "orders-eu"), Decision::Allowed(&acl(texts[0])));
+    assert_eq!(authorize(Read, "orders"), Decision::NoAcl);
 }
 
 #[test]
 fn only_an_allow_implies_other_operations() {
-    for own in AclOperation::ALL.iter().copied() {
-        let allow = format!("allow User:ann from * to {} Topic t", own.name());
+    for listed in AclOperation::ALL.iter().copied() {
+        let allow = format!("allow User:ann from * to {} Topic t", listed.name());
         let allowed = acls(&[&allow]);
         let deny = allow.replace("allow", "deny");
         let denied = acls(&[&deny, "allow User:ann from * to All Topic *"]);
-        for asked in AclOperation::ALL.iter().copied() {
-            let is_named = own == asked || own == All;
-            let is_implied = asked == Describe && [Read, Write, Delete, Alter].contains(&own)
-                || (own, asked) == (AlterConfigs, DescribeConfigs);
-            assert_eq!(may(&allowed, asked, "t"), is_named || is_implied);
-            assert_eq!(may(&denied, asked, "t"), !is_named);
+        for requested in AclOperation::ALL.iter().copied() {
+            let is_named = listed == requested || listed == All;
+            let is_implied = requested == Describe && [Read, Write, Delete, Alter].contains(&listed)
+                || (listed, requested) == (AlterConfigs, DescribeConfigs);
+            assert_eq!(may(&allowed, requested, "t"), is_named || is_implied);
+            assert_eq!(may(&denied, requested, "t"), !is_named);
         }
     }
 }
@@ -97,8 +97,8 @@ fn hosts_are_addresses_or_ranges() {
         ("::/0", "192.0.2.1", false),
         ("localhost", "127.0.0.1", false),
     ] {
-        let all = acls(&[&format!("allow User:ann from {host} to Read Topic t")]);
-        let decision = all.authorize(from(&ann, address), Read, ResourceType::Topic, "t");
+        let index = acls(&[&format!("allow User:ann from {host} to Read Topic t")]);
+        let decision = index.authorize(from(&ann, address), Read, ResourceType::Topic, "t");
         assert_eq!(decision.is_allowed(), expected, "{host} {address}");
     }
 }
@@ -117,13 +117,13 @@ fn any_topic_needs_a_name_that_no_deny_covers() {
         ("*", "a*", true),
         ("*", "*", false),
     ] {
-        let all = acls(&[
+        let index = acls(&[
             &format!("allow User:ann from * to Write Topic {allowed}"),
             &format!("deny User:* from * to All Topic {denied}"),
             "allow User:ann from * to Read Topic *",
             "allow User:ann from * to Write Group *",
         ]);
-        let decision = all.authorize_any(from(&ann, "::1"), Write, ResourceType::Topic);
+        let decision = index.authorize_any(from(&ann, "::1"), Write, ResourceType::Topic);
         assert_eq!(decision.is_allowed(), expected, "{allowed} {denied}");
         assert!(decision.acl().is_some());
     }
@@ -132,14 +132,14 @@ fn any_topic_needs_a_name_that_no_deny_covers() {
 #[test]
 fn the_index_decides_as_a_search_through_all_acls() {
     let mut random = Random::new(1);
-    let mut pick = |all: &[&'static str]| all[(random.next_u64() % all.len() as u64) as usize];
+    let mut pick = |choices: &[&'static str]| choices[(random.next_u64() % choices.len() as u64) as usize];
     let names = [
         "a", "aa", "aab", "ab", "aba", "abb", "b", "ba", "ä", "äb", "ö",
     ];
-    let mut all = Acls::default();
+    let mut index = Acls::default();
     let mut allowed = 0;
     for _ in 0..1000 {
-        let one = acl(&format!(
+        let rule = acl(&format!(
             "{} User:{} from * to {} {} {}{}",
             pick(&["allow", "allow", "deny"]),
             pick(&["ann", "bob", "*"]),
@@ -148,15 +148,15 @@ fn the_index_decides_as_a_search_through_all_acls() {
             pick(&names),
             pick(&["", "*"]),
         ));
-        all.insert(&one);
-        if all.len() > 40 {
-            let gone: Vec<Acl> = all.iter().step_by(3).cloned().collect();
-            gone.iter().for_each(|gone| all.remove(gone));
+        index.insert(&rule);
+        if index.len() > 40 {
+            let removed: Vec<Acl> = index.iter().step_by(3).cloned().collect();
+            removed.iter().for_each(|removed| index.remove(removed));
         }
-        assert_eq!(all.len(), all.iter().count());
+        assert_eq!(index.len(), index.iter().count());
         for name in names {
             let has = |permission| {
-                all.iter().any(|acl| {
+                index.iter().any(|acl| {
                     (acl.permission, acl.operation) == (permission, Read)
                         && acl.resource_type == ResourceType::Topic
                         && acl.principal != "User:bob"
@@ -164,7 +164,7 @@ fn the_index_decides_as_a_search_through_all_acls() {
                 })
             };
             let expected = has(Permission::Allow) && !has(Permission::Deny);
-            assert_eq!(may(&all, Read, name), expected, "{name}");
+            assert_eq!(may(&index, Read, name), expected, "{name}");
             allowed += u32::from(expected);
         }
     }
@@ -173,17 +173,17 @@ fn the_index_decides_as_a_search_through_all_acls() {
 
 #[test]
 fn a_decision_among_the_most_acls_allocates_nothing() {
-    let mut all = Acls::default();
-    let mut one = acl("allow User:ann from * to Read Topic t*");
-    while all.check_space(&one).is_ok() {
-        one.name = format!("t{:05}-", all.len());
-        all.insert(&one);
+    let mut index = Acls::default();
+    let mut rule = acl("allow User:ann from * to Read Topic t*");
+    while index.check_space(&rule).is_ok() {
+        rule.name = format!("t{:05}-", index.len());
+        index.insert(&rule);
     }
-    assert_eq!(all.len(), ACLS_MAX);
+    assert_eq!(index.len(), ACLS_MAX);
     let ann = Principal::user("ann");
-    let who = from(&ann, "::1");
-    let ask = |name| all.authorize(who, Read, ResourceType::Topic, name);
-    let (found, usage) = corelog_fuzz::measure(|| [ask("t31234-eu"), ask("t31234")]);
-    assert_eq!(found.map(Decision::is_allowed), [true, false]);
+    let requester = from(&ann, "::1");
+    let authorize = |name| index.authorize(requester, Read, ResourceType::Topic, name);
+    let (decisions, usage) = corelog_fuzz::measure(|| [authorize("t31234-eu"), authorize("t31234")]);
+    assert_eq!(decisions.map(Decision::is_allowed), [true, false]);
     assert_eq!(usage.allocations, 0);
 }

@@ -1,4 +1,5 @@
-//! The client behind a change, as the controller judges it. The node that has passed the change on may have old metadata.
+//! The controller's authorization of a forwarded change. The controller checks again, because the
+//! forwarding node may have outdated metadata.
 
 use core::net::IpAddr;
 
@@ -10,14 +11,15 @@ use super::users::{Credential, Users};
 use crate::acl_terms::{AclOperation, ResourceType};
 use crate::{Error, Kind};
 
-/// What a node vouches for.
+/// The client that has requested a metadata change, as authenticated by the node that forwards it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Caller {
+pub struct Caller/*>CallerIdentity*/ {
     pub principal: Principal,
     pub address: IpAddr,
-    /// It is a super user of that node, or has a node's key.
-    pub needs_no_acl: bool,
-    /// None unless it has logged in as a stored user.
+    /// Whether the client is a super user of the forwarding node, or has a node's key.
+    pub needs_no_acl/*>bypasses_acls*/: bool,
+    /// The credential of the client's login. `None` unless it has logged in as a user stored in the
+    /// metadata.
     pub login: Option<StoredLogin>,
 }
 
@@ -25,24 +27,27 @@ pub struct Caller {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredLogin {
     pub credential: Credential,
-    /// The password came in the clear, so the credential must be the user's newest.
+    /// Whether the password was sent in cleartext. The credential must then be the user's newest.
     pub is_cleartext: bool,
 }
 
-/// An operation on a resource that a change needs.
+/// An operation on a resource, for which a change needs permission.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Action {
+pub struct Action/*>ResourceAction*/ {
     pub operation: AclOperation,
     pub resource_type: ResourceType,
+    /// The name of the resource.
     pub name: String,
 }
 
 impl Caller {
+    /// Checks that the client's login is still valid, and that it may perform `action`.
+    ///
     /// # Errors
     /// `Forbidden` if the login has been revoked, or the ACLs don't allow the action.
     pub fn authorize(&self, users: &Users, acls: &Acls, action: &Action) -> Result<(), Error> {
         let principal = &self.principal;
-        let why = if self.is_revoked(users) {
+        let message = if self.is_revoked(users) {
             format!("{principal} was deleted, or has a new password")
         } else if self.needs_no_acl || self.is_allowed(acls, action) {
             return Ok(());
@@ -52,9 +57,10 @@ impl Caller {
                 action.operation.name()
             )
         };
-        Err(Error::new(Kind::Forbidden(action.resource_type), why))
+        Err(Error::new(Kind::Forbidden(action.resource_type), message))
     }
 
+    /// Returns whether the credential of the client's login was deleted or superseded.
     fn is_revoked(&self, users: &Users) -> bool {
         let stored = users.of(self.principal.name());
         self.login.as_ref().is_some_and(|login| {
@@ -66,13 +72,15 @@ impl Caller {
         })
     }
 
+    /// Returns whether the ACLs allow `action`. For `Create` and `Delete`, the permission on the
+    /// cluster is enough.
     fn is_allowed(&self, acls: &Acls, action: &Action) -> bool {
-        let who = Requester {
+        let requester = Requester {
             principal: &self.principal,
             address: self.address,
         };
         let allows = |kind, name| {
-            acls.authorize(who, action.operation, kind, name)
+            acls.authorize(requester, action.operation, kind, name)
                 .is_allowed()
         };
         let is_enough_on_cluster = matches!(

@@ -1,25 +1,32 @@
-//! Small named values that nodes agree on in order to trust each other. No client can read them.
+//! Security entries: small named values in the metadata, with which nodes establish trust in each
+//! other. No client can read them.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::{Error, Kind};
 
+/// The most security entries that the metadata may hold.
 const ENTRIES_MAX: usize = 1024;
-/// Of a key and its value.
+/// The most bytes of one security entry, key and value together.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
-const BYTES_MAX: usize = 1 << 20;
+/// The most bytes of all security entries together.
+const BYTES_MAX/*>TOTAL_BYTES_MAX*/: usize = 1 << 20;
 
+/// A small key-value store in the metadata for the nodes' own security state. `Debug` omits the
+/// values.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct SecurityEntries {
     by_key: BTreeMap<String, Vec<u8>>,
+    /// The number of changes to the entries so far.
     pub(super) revision: u64,
 }
 
-/// A key, and its value if it has one. `Debug` leaves the value out.
+/// One key of the [`SecurityEntries`] with its value. `Debug` omits the value.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecurityEntry {
     pub key: String,
+    /// The value, or `None` for an entry that is absent or to be deleted.
     pub value: Option<Vec<u8>>,
 }
 
@@ -28,35 +35,39 @@ impl SecurityEntries {
         self.by_key.get(key).map(Vec::as_slice)
     }
 
-    /// By key.
+    /// Returns the entries whose keys start with `prefix`, ordered by key.
     pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a [u8])> {
-        let all = self.by_key.iter();
-        let found = all.filter(move |(key, _)| key.starts_with(prefix));
-        found.map(|(key, value)| (key.as_str(), value.as_slice()))
+        let entries = self.by_key.iter();
+        let matching = entries.filter(move |(key, _)| key.starts_with(prefix));
+        matching.map(|(key, value)| (key.as_str(), value.as_slice()))
     }
 
+    /// Returns a number that increases with each change of the entries, and is the same on all
+    /// nodes.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    pub(super) fn check_space(&self, entry: &SecurityEntry) -> Result<(), Error> {
+    /// Checks that storing `entry` stays within the limits. A deletion always does.
+    pub(super) fn check_space/*>check_capacity*/(&self, entry: &SecurityEntry) -> Result<(), Error> {
         let Some(value) = &entry.value else {
             return Ok(());
         };
         let others = self.by_key.iter().filter(|(key, _)| **key != entry.key);
         let others = others.map(|(key, value)| key.len() + value.len());
-        let own = entry.key.len() + value.len();
-        let has_place = others.clone().count() < ENTRIES_MAX;
-        if has_place && own <= ENTRY_BYTES_MAX && others.sum::<usize>() + own <= BYTES_MAX {
+        let entry_bytes = entry.key.len() + value.len();
+        let has_slot = others.clone().count() < ENTRIES_MAX;
+        if has_slot && entry_bytes <= ENTRY_BYTES_MAX && others.sum::<usize>() + entry_bytes <= BYTES_MAX {
             return Ok(());
         }
-        let why = format!(
+        let message = format!(
             "the metadata holds at most {ENTRIES_MAX} security entries of {ENTRY_BYTES_MAX} bytes each, and \
              {BYTES_MAX} bytes in all"
         );
-        Err(Error::new(Kind::PolicyViolation, why))
+        Err(Error::new(Kind::PolicyViolation, message))
     }
 
+    /// Stores the entry, or deletes its key if it has no value.
     pub(super) fn set(&mut self, entry: &SecurityEntry) {
         match &entry.value {
             Some(value) => self.by_key.insert(entry.key.clone(), value.clone()),

@@ -1,10 +1,9 @@
-//! Who may log in, what each principal may do, and how much of a node it may use: users, ACLs and quotas. All of it needs
-//! feature level 5.
+//! The cluster's security policy: users, ACLs and quotas. All of it needs feature level 5.
 //!
-//! Each part has a *revision*, which grows with each change of that part. It is the same on all nodes, so a caller may keep
-//! what it has derived from a part until the revision changes.
+//! Each part has a *revision*, which increases with each change of that part and is the same on all
+//! nodes. A caller may cache what it derives from a part until the revision changes.
 //!
-//! Nothing here knows whether ACLs are enforced, or who is a super user. The listeners decide both.
+//! The listeners, and not this module, decide whether ACLs are enforced and who is a super user.
 
 mod acl;
 mod authorizer;

@@ -6,14 +6,19 @@ use std::fmt;
 
 use crate::{Error, Kind};
 
-/// A snapshot of the metadata is one entry of its log, so the number of entities and the sum of their names are bounded.
+/// The most entities that may have quotas. They are bounded because a snapshot of the metadata is
+/// one log entry.
 const ENTITIES_MAX: usize = 10_000;
-const NAMES_BYTES_MAX: usize = 2 << 20;
+/// The most bytes that the names of all quota entities may take together.
+const NAMES_BYTES_MAX/*>TOTAL_NAME_BYTES_MAX*/: usize = 2 << 20;
+/// The longest user name or client id in a quota entity.
 const NAME_BYTES_MAX: usize = 2048;
-/// From this feature level on, addresses have quotas.
-const LEVEL_OF_ADDRESSES: u16 = 6;
+/// The estimated bytes that an entity's quotas take in a message, in addition to its names.
+const ENTITY_OVERHEAD_BYTES: usize = 160;
+/// The feature level that introduces quotas for IP addresses.
+const LEVEL_OF_ADDRESSES/*>LEVEL_OF_IP_QUOTAS*/: u16 = 6;
 
-/// What a quota limits, on each node. The numbers are stored.
+/// The rate that a quota limits, per node. The discriminants are stored on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum QuotaKind {
@@ -21,7 +26,7 @@ pub enum QuotaKind {
     Produce = 0,
     /// Bytes per second that a client reads.
     Fetch = 1,
-    /// Per cent of one core's time.
+    /// The time spent on a client's requests, in percent of one core.
     Request = 2,
     /// Partitions per second that a client creates or deletes.
     Mutation = 3,
@@ -29,14 +34,15 @@ pub enum QuotaKind {
     Connection = 4,
 }
 
+/// The user, client id or address in a quota entity: a specific one, or the default.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum QuotaName {
-    /// Each user or client id for which nothing is set.
+    /// Every user, client id or address that has no quota of its own.
     Default,
     Named(String),
 }
 
-/// Whom quotas are set for. A user, a client id, both, or only an address.
+/// The subject of quotas: a user, a client id, both, or only an IP address.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct QuotaEntity {
     pub user: Option<QuotaName>,
@@ -47,34 +53,38 @@ pub struct QuotaEntity {
 /// The quotas of one entity. All are finite and above zero.
 pub type QuotaLimits = BTreeMap<QuotaKind, f64>;
 
-/// All of it happens, or nothing.
+/// An atomic change of one entity's quotas.
 #[derive(Clone, PartialEq, Debug)]
 pub struct QuotaChange {
     pub entity: QuotaEntity,
-    /// None removes the quota.
+    /// The new limit of each changed kind. `None` removes that quota.
     pub values: Vec<(QuotaKind, Option<f64>)>,
 }
 
-/// The quota that applies to a client, and with whom the client shares it.
+/// The quota that applies to a client, and which other clients share it.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Quota {
+pub struct Quota/*>ResolvedQuota*/ {
+    /// The rate, in the unit of its [`QuotaKind`].
     pub limit: f64,
-    /// Clients of other users have a quota of their own.
+    /// Whether each user gets the limit separately.
     pub is_per_user: bool,
-    /// Clients with other client ids have a quota of their own.
+    /// Whether each client id gets the limit separately.
     pub is_per_client_id: bool,
 }
 
+/// All client quotas of the cluster.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Quotas {
-    /// No entity is without a quota.
+    /// The limits of each entity. Every entity here has at least one.
     by_entity: BTreeMap<QuotaEntity, QuotaLimits>,
+    /// The total length of all entities' names.
     names_bytes: usize,
+    /// The number of changes to the quotas so far.
     pub(super) revision: u64,
 }
 
 impl QuotaKind {
-    /// By number.
+    /// All kinds, indexed by [`QuotaKind::number`].
     pub const ALL: [Self; 5] = [
         Self::Produce,
         Self::Fetch,
@@ -83,11 +93,12 @@ impl QuotaKind {
         Self::Connection,
     ];
 
+    /// Returns the number under which the kind is stored.
     pub fn number(self) -> u8 {
         self as u8
     }
 
-    /// Kafka's name.
+    /// Returns Kafka's name for the quota, such as `producer_byte_rate`.
     pub fn key(self) -> &'static str {
         match self {
             Self::Produce => "producer_byte_rate",
@@ -98,11 +109,13 @@ impl QuotaKind {
         }
     }
 
-    pub fn of_key(key: &str) -> Option<Self> {
+    /// Parses Kafka's name for a quota.
+    pub fn of_key/*>from_key*/(key: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.key() == key)
     }
 
-    fn check(self, value: f64) -> Result<(), String> {
+    /// Checks that `value` is a valid limit for this kind. An error is the message for the client.
+    fn check/*>check_limit*/(self, value: f64) -> Result<(), String> {
         let key = self.key();
         let is_bytes = matches!(self, Self::Produce | Self::Fetch);
         if !value.is_finite() || value <= 0.0 {
@@ -119,7 +132,7 @@ impl QuotaKind {
 }
 
 impl QuotaName {
-    /// None for the default.
+    /// Returns the name, or `None` for the default.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::Default => None,
@@ -135,13 +148,16 @@ impl From<Option<&str>> for QuotaName {
 }
 
 impl QuotaEntity {
-    /// Kafka's names of the types.
+    /// Kafka's entity type for a user.
     pub const USER: &str = "user";
+    /// Kafka's entity type for a client id.
     pub const CLIENT_ID: &str = "client-id";
+    /// Kafka's entity type for an IP address.
     pub const IP: &str = "ip";
 
-    /// Each address has one spelling.
-    pub fn of_address(address: Option<IpAddr>) -> Self {
+    /// Returns the entity for an IP address in its canonical spelling, or with `None` the default
+    /// for all addresses.
+    pub fn of_address/*>from_address*/(address: Option<IpAddr>) -> Self {
         let name = address.map(|address| address.to_canonical().to_string());
         Self {
             ip: Some(name.as_deref().into()),
@@ -149,65 +165,73 @@ impl QuotaEntity {
         }
     }
 
-    /// The types that it has, with their names.
+    /// Returns the entity's components, each as Kafka's entity type and its name.
     pub fn parts(&self) -> impl Iterator<Item = (&'static str, &QuotaName)> {
-        let all = [
+        let components = [
             (Self::USER, &self.user),
             (Self::CLIENT_ID, &self.client_id),
             (Self::IP, &self.ip),
         ];
-        all.into_iter()
+        components.into_iter()
             .filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
     }
 
+    /// Returns the names of the components that are not defaults.
     fn names(&self) -> impl Iterator<Item = &str> {
         self.parts().filter_map(|(_, name)| name.as_str())
     }
 
+    /// Returns the total length of the entity's names.
     fn names_bytes(&self) -> usize {
         self.names().map(str::len).sum()
     }
 }
 
 impl fmt::Display for QuotaEntity {
-    /// As in `user=billing, client-id=<default>`.
+    /// Formats the entity as in `user=billing, client-id=<default>`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for ((kind, name), before) in self.parts().zip(["", ", "]) {
-            write!(f, "{before}{kind}={}", name.as_str().unwrap_or("<default>"))?;
+        for ((kind, name), separator) in self.parts().zip(["", ", "]) {
+            write!(f, "{separator}{kind}={}", name.as_str().unwrap_or("<default>"))?;
         }
         Ok(())
     }
 }
 
 impl QuotaChange {
+    /// Checks that the cluster's feature level supports this change.
+    ///
     /// # Errors
-    /// `LevelTooLow` if a node of a cluster with this feature level may not know the entity or a kind.
+    /// `LevelTooLow` for a quota on IP addresses, while a node may run a release without them.
     pub fn check_level(&self, level: u16) -> Result<(), Error> {
-        let is_new = self.entity.ip.is_some()
+        let is_ip_quota = self.entity.ip.is_some()
             || self
                 .values
                 .iter()
                 .any(|(kind, _)| *kind == QuotaKind::Connection);
-        if !is_new || level >= LEVEL_OF_ADDRESSES {
+        if !is_ip_quota || level >= LEVEL_OF_ADDRESSES {
             return Ok(());
         }
-        let why = format!(
+        let message = format!(
             "quotas for addresses need feature level {LEVEL_OF_ADDRESSES}: start this version of corelog on all \
              nodes, then run `corelog cluster upgrade finalize`"
         );
-        Err(Error::new(Kind::LevelTooLow, why))
+        Err(Error::new(Kind::LevelTooLow, message))
     }
 
+    /// Validates the entity and the values of the change.
+    ///
     /// # Errors
     /// `InvalidRequest` if the entity or a value can't be stored.
     pub fn check(&self) -> Result<(), Error> {
-        let refuse = |why: String| Error::new(Kind::InvalidRequest, why);
+        let refuse = |message: String| Error::new(Kind::InvalidRequest, message);
         if self.entity.parts().next().is_none() {
             return Err(refuse(
                 "name a user, a client id, both, or an address".into(),
             ));
         }
         if let Some(name) = &self.entity.ip {
+            // One comparison refuses an invalid address, a non-canonical one, and any other
+            // component.
             let address = name.as_str().and_then(|name| name.parse().ok());
             if self.entity != QuotaEntity::of_address(address) {
                 return Err(refuse(
@@ -221,8 +245,8 @@ impl QuotaChange {
                 "a user or a client id has 1 to {NAME_BYTES_MAX} bytes"
             )));
         }
-        for (at, (kind, value)) in self.values.iter().enumerate() {
-            if self.values[..at].iter().any(|(other, _)| other == kind) {
+        for (index, (kind, value)) in self.values.iter().enumerate() {
+            if self.values[..index].iter().any(|(other, _)| other == kind) {
                 return Err(refuse(format!("{} is named twice", kind.key())));
             }
             if value.is_some() && (*kind == QuotaKind::Connection) != self.entity.ip.is_some() {
@@ -238,18 +262,20 @@ impl QuotaChange {
 }
 
 impl Quotas {
-    /// The quota of each kind, by number. For each kind the first entity counts that has it: the user, then the default
-    /// user, then no user; and within each of these the client id, then the default client id, then no client id.
+    /// Returns the quota of each kind that applies to a client, indexed by [`QuotaKind::number`].
+    ///
+    /// For each kind, the first entity that has it wins. The order is the user, the default user,
+    /// no user; and within each of these the client id, the default client id, no client id.
     pub fn resolve(&self, user: &str, client_id: &str) -> [Option<Quota>; QuotaKind::ALL.len()] {
         let order = |name: &str| [Some(Some(name).into()), Some(QuotaName::Default), None];
-        let mut found = [None; QuotaKind::ALL.len()];
+        let mut resolved = [None; QuotaKind::ALL.len()];
         let mut entity = QuotaEntity::default();
         for user in order(user) {
             entity.user = user;
             for client_id in order(client_id) {
                 entity.client_id = client_id;
                 for (kind, limit) in self.of(&entity).into_iter().flatten() {
-                    found[usize::from(kind.number())].get_or_insert(Quota {
+                    resolved[usize::from(kind.number())].get_or_insert(Quota {
                         limit: *limit,
                         is_per_user: entity.user.is_some(),
                         is_per_client_id: entity.client_id.is_some(),
@@ -257,10 +283,11 @@ impl Quotas {
                 }
             }
         }
-        found
+        resolved
     }
 
-    /// Connections per second that an address may open: its own quota, or else the default.
+    /// Returns the connections per second that an address may open: its own quota, or else the
+    /// default.
     pub fn connection_rate(&self, address: IpAddr) -> Option<f64> {
         let rate = |address| {
             self.of(&QuotaEntity::of_address(address))?
@@ -269,7 +296,8 @@ impl Quotas {
         rate(Some(address)).or_else(|| rate(None)).copied()
     }
 
-    pub fn of(&self, entity: &QuotaEntity) -> Option<&QuotaLimits> {
+    /// Returns the limits that are set for exactly this entity.
+    pub fn of/*>get*/(&self, entity: &QuotaEntity) -> Option<&QuotaLimits> {
         self.by_entity.get(entity)
     }
 
@@ -281,17 +309,19 @@ impl Quotas {
         self.by_entity.is_empty()
     }
 
-    /// About what all quotas take in a message.
-    pub fn bytes(&self) -> usize {
-        self.names_bytes + self.by_entity.len() * 160
+    /// Returns the approximate size of all quotas in a message.
+    pub fn bytes/*>estimated_bytes*/(&self) -> usize {
+        self.names_bytes + self.by_entity.len() * ENTITY_OVERHEAD_BYTES
     }
 
+    /// Returns a number that increases with each change of the quotas, and is the same on all
+    /// nodes.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The entity's quotas after a change.
-    pub(super) fn changed(&self, change: &QuotaChange) -> Result<QuotaLimits, Error> {
+    /// Validates `change`, and returns the limits that its entity would have afterwards.
+    pub(super) fn changed/*>limits_after*/(&self, change: &QuotaChange) -> Result<QuotaLimits, Error> {
         change.check()?;
         let before = self.of(&change.entity);
         let mut limits = before.cloned().unwrap_or_default();
@@ -304,16 +334,17 @@ impl Quotas {
         let is_full = self.by_entity.len() >= ENTITIES_MAX
             || self.names_bytes + change.entity.names_bytes() > NAMES_BYTES_MAX;
         if is_full && before.is_none() && !limits.is_empty() {
-            let why = format!(
+            let message = format!(
                 "a cluster has quotas for at most {ENTITIES_MAX} users and client ids, with {} MiB of names: delete \
                  some, or set a default",
                 NAMES_BYTES_MAX >> 20
             );
-            return Err(Error::new(Kind::PolicyViolation, why));
+            return Err(Error::new(Kind::PolicyViolation, message));
         }
         Ok(limits)
     }
 
+    /// Replaces all limits of an entity. Empty `limits` remove the entity.
     pub(super) fn set(&mut self, entity: &QuotaEntity, limits: &QuotaLimits) {
         if self.by_entity.remove(entity).is_some() {
             self.names_bytes -= entity.names_bytes();

@@ -1,4 +1,4 @@
-//! What is asked of the controller, and the changes that follow from it.
+//! Requests to the controller that change the security policy, and their translation into changes.
 
 use super::acl::Acl;
 use super::entries::SecurityEntry;
@@ -7,28 +7,35 @@ use super::state::{Policy, PolicyChange};
 use super::users::{Credential, UserChange};
 use crate::{Error, Kind};
 
-/// Of one request, as in Kafka.
+/// The most users, ACLs or quota entities that one request may change, as in Kafka.
 pub const POLICY_PARTS_MAX: usize = 10_000;
 
-/// Each element of a list is a *part*, which succeeds or fails on its own. The other requests have one part.
+/// A request to the controller that changes users, ACLs, quotas or security entries.
+///
+/// Each element of a list is a *part*, which succeeds or fails on its own. The other requests have
+/// one part.
 #[derive(Clone, PartialEq, Debug)]
 pub enum PolicyRequest {
+    /// Sets or deletes the SCRAM credentials of users.
     AlterUsers(Vec<UserChange>),
-    /// Creates the user and the ACLs together. It changes nothing if there has ever been a user.
+    /// Creates the cluster's first user together with its ACLs. Changes nothing if there has ever
+    /// been a user.
     FirstUser {
         name: String,
         credentials: Vec<Credential>,
         acls: Vec<Acl>,
     },
-    /// An ACL that exists already is no error.
+    /// Creates ACLs. An existing ACL is not an error.
     CreateAcls(Vec<Acl>),
-    /// An ACL that doesn't exist is no error.
+    /// Deletes exactly these ACLs. A missing ACL is not an error.
     DeleteAcls(Vec<Acl>),
+    /// Sets or removes quotas, or with `validate_only` just checks the changes.
     AlterQuotas {
         changes: Vec<QuotaChange>,
         validate_only: bool,
     },
-    /// Compare and set. It succeeds if the entry is as `expected`, or has the new value already.
+    /// Compares and sets a security entry. Succeeds if the entry is as `expected`, or already has
+    /// the new value.
     SetEntry {
         expected: SecurityEntry,
         new: SecurityEntry,
@@ -36,7 +43,8 @@ pub enum PolicyRequest {
 }
 
 impl PolicyRequest {
-    /// None stands for an entry that doesn't exist.
+    /// Returns a request that compares and sets the security entry `key`. `None` stands for an
+    /// absent entry.
     pub fn set_entry(key: &str, expected: Option<Vec<u8>>, value: Option<Vec<u8>>) -> Self {
         let [expected, new] = [expected, value].map(|value| SecurityEntry {
             key: key.to_owned(),
@@ -45,6 +53,7 @@ impl PolicyRequest {
         Self::SetEntry { expected, new }
     }
 
+    /// Returns the number of parts, each of which succeeds or fails on its own.
     pub fn part_count(&self) -> usize {
         match self {
             Self::AlterUsers(changes) => changes.len(),
@@ -54,7 +63,8 @@ impl PolicyRequest {
         }
     }
 
-    /// The changes for one part. There are none if all is as asked already.
+    /// Validates the part with this index, and returns its changes. There are none if the policy is
+    /// already as requested.
     pub(crate) fn plan(&self, policy: &Policy, part: usize) -> Result<Vec<PolicyChange>, Error> {
         let change = match self {
             Self::AlterUsers(changes) => alter_user(policy, &changes[part])?,
@@ -66,8 +76,8 @@ impl PolicyRequest {
             } => return first_user(policy, name, credentials, acls),
             Self::CreateAcls(acls) => create_acl(policy, &acls[part])?,
             Self::DeleteAcls(acls) => {
-                let known = Some(&acls[part]).filter(|acl| policy.acls.contains(acl));
-                known.cloned().map(PolicyChange::AclDeleted)
+                let existing = Some(&acls[part]).filter(|acl| policy.acls.contains(acl));
+                existing.cloned().map(PolicyChange::AclDeleted)
             }
             Self::AlterQuotas { changes, .. } => alter_quotas(policy, &changes[part])?,
             Self::SetEntry { expected, new } => set_entry(policy, expected, new)?,
@@ -76,13 +86,15 @@ impl PolicyRequest {
     }
 }
 
-fn alter_user(policy: &Policy, change: &UserChange) -> Result<Option<PolicyChange>, Error> {
+/// Returns the change that sets a user's credentials, or `None` if they stay the same.
+fn alter_user/*>plan_alter_user*/(policy: &Policy, change: &UserChange) -> Result<Option<PolicyChange>, Error> {
     let after = policy.users.changed(change)?;
     let differs = after != policy.users.of(&change.name);
     Ok(differs.then(|| PolicyChange::User(change.name.clone(), after)))
 }
 
-fn first_user(
+/// Returns the changes that create a user and its ACLs.
+fn first_user/*>plan_first_user*/(
     policy: &Policy,
     name: &str,
     credentials: &[Credential],
@@ -100,7 +112,8 @@ fn first_user(
     Ok(changes)
 }
 
-fn create_acl(policy: &Policy, acl: &Acl) -> Result<Option<PolicyChange>, Error> {
+/// Validates `acl`, and returns the change that adds it, or `None` if it exists.
+fn create_acl/*>plan_create_acl*/(policy: &Policy, acl: &Acl) -> Result<Option<PolicyChange>, Error> {
     acl.check()?;
     if policy.acls.contains(acl) {
         return Ok(None);
@@ -109,7 +122,8 @@ fn create_acl(policy: &Policy, acl: &Acl) -> Result<Option<PolicyChange>, Error>
     Ok(Some(PolicyChange::AclCreated(acl.clone())))
 }
 
-fn alter_quotas(policy: &Policy, change: &QuotaChange) -> Result<Option<PolicyChange>, Error> {
+/// Returns the change that sets an entity's quotas, or `None` if they stay the same.
+fn alter_quotas/*>plan_alter_quotas*/(policy: &Policy, change: &QuotaChange) -> Result<Option<PolicyChange>, Error> {
     let after = policy.quotas.changed(change)?;
     let differs = match policy.quotas.of(&change.entity) {
         Some(before) => *before != after,
@@ -118,18 +132,20 @@ fn alter_quotas(policy: &Policy, change: &QuotaChange) -> Result<Option<PolicyCh
     Ok(differs.then(|| PolicyChange::Quotas(change.entity.clone(), after)))
 }
 
-fn set_entry(
+/// Returns the change that stores `new`, or `None` if it is already stored. Fails with `Conflict`
+/// if the entry is not as `expected`.
+fn set_entry/*>plan_set_entry*/(
     policy: &Policy,
     expected: &SecurityEntry,
     new: &SecurityEntry,
 ) -> Result<Option<PolicyChange>, Error> {
-    let holds = |entry: &SecurityEntry| policy.entries.get(&entry.key) == entry.value.as_deref();
-    if holds(new) {
+    let is_stored = |entry: &SecurityEntry| policy.entries.get(&entry.key) == entry.value.as_deref();
+    if is_stored(new) {
         return Ok(None);
     }
-    if !holds(expected) {
-        let why = format!("{} has changed meanwhile: try again", expected.key);
-        return Err(Error::new(Kind::Conflict, why));
+    if !is_stored(expected) {
+        let message = format!("{} has changed meanwhile: try again", expected.key);
+        return Err(Error::new(Kind::Conflict, message));
     }
     policy.entries.check_space(new)?;
     Ok(Some(PolicyChange::Entry(new.clone())))

@@ -1,4 +1,4 @@
-//! The parts together, and the changes that the metadata's log holds.
+//! The whole security policy, and the changes to it that the metadata's log stores.
 
 use std::sync::Arc;
 
@@ -8,27 +8,30 @@ use super::entries::{SecurityEntries, SecurityEntry};
 use super::quotas::{QuotaEntity, QuotaLimits, Quotas};
 use super::users::{Credential, Users};
 
-/// A clone shares each part until it changes.
+/// The cluster's users, ACLs, quotas and security entries. Clones share each part until it changes.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Policy {
+pub struct Policy/*>SecurityPolicy*/ {
     pub(crate) users: Arc<Users>,
     pub(crate) acls: Arc<Acls>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) entries: Arc<SecurityEntries>,
 }
 
+/// One change of the users, ACLs, quotas or security entries, as stored in the metadata's log.
 #[derive(Clone, PartialEq, Debug)]
 pub enum PolicyChange {
-    /// All credentials of a user. Without any, the user is deleted.
+    /// Replaces all credentials of a user. An empty list deletes the user.
     User(String, Vec<Credential>),
     AclCreated(Acl),
     AclDeleted(Acl),
-    /// All quotas of an entity.
+    /// Replaces all quotas of an entity.
     Quotas(QuotaEntity, QuotaLimits),
+    /// Sets or deletes a security entry.
     Entry(SecurityEntry),
 }
 
 impl Policy {
+    /// Applies a change, and increments the revision of the affected part.
     pub(crate) fn apply(&mut self, change: &PolicyChange) {
         match change {
             PolicyChange::User(name, credentials) => {
@@ -59,13 +62,13 @@ impl Policy {
         }
     }
 
-    /// The changes that make its content from nothing.
-    pub(crate) fn changes(&self) -> impl Iterator<Item = PolicyChange> {
+    /// Returns the changes that rebuild this policy from an empty one, for a snapshot.
+    pub(crate) fn changes/*>to_changes*/(&self) -> impl Iterator<Item = PolicyChange> {
         let users = self.users.iter();
-        let users = users.map(|(name, all)| PolicyChange::User(name.to_owned(), all.to_vec()));
+        let users = users.map(|(name, credentials)| PolicyChange::User(name.to_owned(), credentials.to_vec()));
         let acls = self.acls.iter().cloned().map(PolicyChange::AclCreated);
         let quotas = self.quotas.iter();
-        let quotas = quotas.map(|(entity, all)| PolicyChange::Quotas(entity.clone(), all.clone()));
+        let quotas = quotas.map(|(entity, limits)| PolicyChange::Quotas(entity.clone(), limits.clone()));
         let entries = self.entries.with_prefix("").map(|(key, value)| {
             let key = key.to_owned();
             let value = Some(value.to_vec());
@@ -74,14 +77,14 @@ impl Policy {
         users.chain(acls).chain(quotas).chain(entries)
     }
 
-    /// Of users, ACLs, quotas and security entries.
+    /// Returns the revisions of the users, ACLs, quotas and security entries, in this order.
     pub(crate) fn revisions(&self) -> [u64; 4] {
         let users = self.users.revision;
         let acls = self.acls.revision;
         [users, acls, self.quotas.revision, self.entries.revision]
     }
 
-    /// The reverse of [`Policy::changes`] and [`Policy::revisions`].
+    /// Rebuilds a policy from the results of [`Policy::changes`] and [`Policy::revisions`].
     pub(crate) fn restore(changes: &[PolicyChange], revisions: [u64; 4]) -> Self {
         let mut policy = Self::default();
         changes.iter().for_each(|change| policy.apply(change));

@@ -1,7 +1,9 @@
-//! Users and their SCRAM credentials (RFC 5802, KIP-554). No password is stored, and nothing that is enough to log in.
+//! Users and their SCRAM credentials (RFC 5802, KIP-554). Neither a password nor anything that
+//! suffices for a login is stored.
 //!
-//! corelog stores a password for both mechanisms. These two credentials are *twins*, and their common salt shows that.
-//! Kafka's tools change one mechanism at a time, so a twin must not outlive the password that it was made from.
+//! corelog derives a credential for both mechanisms from one password. These two are *twins*, and
+//! are recognized by their common salt. Kafka's tools change one mechanism at a time, so a new
+//! password must also remove the twin of the old one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,15 +14,21 @@ use secrecy::{ExposeSecret, SecretSlice};
 
 use crate::{Error, Kind};
 
+/// The iteration counts that a SCRAM credential may have.
 pub const SCRAM_ITERATIONS: RangeInclusive<u32> = 4096..=16384;
 
-/// A snapshot of the metadata is one entry of its log. With these bounds, users take less than 8 MiB of it.
+/// The most users that a cluster may have. A snapshot of the metadata is one log entry, of which
+/// users then take less than 8 MiB.
 const USERS_MAX: usize = 10_000;
+/// The longest user name.
 const NAME_BYTES_MAX: usize = 255;
+/// The lengths that a SCRAM salt may have.
 const SALT_BYTES: RangeInclusive<usize> = 1..=128;
-/// Of the salts that corelog makes. Frozen: stored twins are known by it.
+/// The length of the salt that corelog shares between the two credentials of one password. It must
+/// never change, because stored twins are recognized by it.
 pub const TWIN_SALT_BYTES: usize = 24;
 
+/// The hash function of a SCRAM credential. The discriminants are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(i8)]
 pub enum ScramMechanism {
@@ -28,11 +36,13 @@ pub enum ScramMechanism {
     Sha512 = 2,
 }
 
-/// What checks one user's password under one mechanism. Clones share the keys.
+/// The SCRAM salt and keys that verify one user's password under one mechanism. Clones share the
+/// keys.
 #[derive(Clone)]
-pub struct Credential(Arc<Keys>);
+pub struct Credential/*>UserCredential*/(Arc<Keys>);
 
-struct Keys {
+/// The shared contents of a [`Credential`], as defined in RFC 5802.
+struct Keys/*>ScramKeys*/ {
     mechanism: ScramMechanism,
     iterations: u32,
     salt: Vec<u8>,
@@ -40,33 +50,40 @@ struct Keys {
     server_key: SecretSlice<u8>,
 }
 
+/// All users that are stored in the metadata, with their SCRAM credentials.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Users {
-    /// Each has at least one credential. The newest is the first. Earlier versions sorted them by mechanism.
+    /// Each user's credentials, at least one, the newest first. Earlier releases sorted them by
+    /// mechanism.
     by_name: BTreeMap<String, Vec<Credential>>,
+    /// The number of changes to the users so far.
     pub(super) revision: u64,
 }
 
-/// All of it happens, or nothing. A user exists as long as it has a credential.
+/// An atomic change of one user's credentials. A user exists as long as it has a credential.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UserChange {
     pub name: String,
+    /// The credentials to add, or to replace those of the same mechanism.
     pub set: Vec<Credential>,
+    /// The mechanisms whose credentials to delete.
     pub delete: Vec<ScramMechanism>,
 }
 
 impl ScramMechanism {
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// Kafka's number, which is also stored.
+    /// Returns Kafka's number for the mechanism, which is also stored on disk.
     pub fn number(self) -> i8 {
         self as i8
     }
 
-    pub fn of_number(number: i8) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.number() == number)
+    /// Returns the mechanism with this Kafka number.
+    pub fn of_number/*>from_number*/(number: i8) -> Option<Self> {
+        Self::ALL.into_iter().find(|mechanism| mechanism.number() == number)
     }
 
+    /// Returns the SASL name, such as `SCRAM-SHA-256`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -74,6 +91,7 @@ impl ScramMechanism {
         }
     }
 
+    /// Returns the length of the stored key and of the server key.
     pub fn key_bytes(self) -> usize {
         match self {
             Self::Sha256 => 32,
@@ -111,44 +129,50 @@ impl Credential {
         &self.0.salt
     }
 
+    /// Returns SCRAM's `StoredKey`, which verifies the client's proof.
     pub fn stored_key(&self) -> &SecretSlice<u8> {
         &self.0.stored_key
     }
 
+    /// Returns SCRAM's `ServerKey`, with which the server signs its final message.
     pub fn server_key(&self) -> &SecretSlice<u8> {
         &self.0.server_key
     }
 
-    /// Whether corelog has made both from one password. Other tools draw a salt per credential.
+    /// Returns whether corelog has derived both credentials from one password. Other tools use a
+    /// separate salt per credential.
     pub fn is_twin_of(&self, other: &Self) -> bool {
         self.mechanism() != other.mechanism()
             && self.salt() == other.salt()
             && self.salt().len() == TWIN_SALT_BYTES
     }
 
-    fn keys(&self) -> [&[u8]; 2] {
+    /// Returns the bytes of the stored key and the server key.
+    fn keys/*>exposed_keys*/(&self) -> [&[u8]; 2] {
         [self.stored_key(), self.server_key()].map(ExposeSecret::expose_secret)
     }
 
+    /// Validates the iteration count and the lengths of the salt and the keys.
     fn check(&self) -> Result<(), Error> {
         let name = self.mechanism().name();
         let key_bytes = self.mechanism().key_bytes();
-        let why = if !SCRAM_ITERATIONS.contains(&self.iterations()) {
-            let (least, most) = SCRAM_ITERATIONS.into_inner();
-            format!("{name} needs {least} to {most} iterations")
+        let message = if !SCRAM_ITERATIONS.contains(&self.iterations()) {
+            let (min, max) = SCRAM_ITERATIONS.into_inner();
+            format!("{name} needs {min} to {max} iterations")
         } else if !SALT_BYTES.contains(&self.salt().len()) {
-            let (least, most) = SALT_BYTES.into_inner();
-            format!("a salt has {least} to {most} bytes")
+            let (min, max) = SALT_BYTES.into_inner();
+            format!("a salt has {min} to {max} bytes")
         } else if self.keys().iter().any(|key| key.len() != key_bytes) {
             format!("the keys of {name} have {key_bytes} bytes")
         } else {
             return Ok(());
         };
-        Err(Error::new(Kind::UnacceptableCredential, why))
+        Err(Error::new(Kind::UnacceptableCredential, message))
     }
 }
 
-/// It tells whether a credential has changed. It doesn't take constant time, so no login may use it.
+/// Detects whether a credential has changed. The comparison is not constant-time, so no login may
+/// use it.
 impl PartialEq for Credential {
     fn eq(&self, other: &Self) -> bool {
         (self.mechanism(), self.iterations()) == (other.mechanism(), other.iterations())
@@ -167,12 +191,14 @@ impl fmt::Debug for Credential {
 }
 
 impl UserChange {
+    /// Validates the user's name and the new credentials.
+    ///
     /// # Errors
     /// `UnacceptableCredential` if the name or a credential can't be stored.
     pub fn check(&self) -> Result<(), Error> {
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) {
-            let why = format!("a user's name has 1 to {NAME_BYTES_MAX} bytes");
-            return Err(Error::new(Kind::UnacceptableCredential, why));
+            let message = format!("a user's name has 1 to {NAME_BYTES_MAX} bytes");
+            return Err(Error::new(Kind::UnacceptableCredential, message));
         }
         self.set.iter().try_for_each(Credential::check)
     }
@@ -183,28 +209,30 @@ impl Users {
         self.of(name).iter().find(|c| c.mechanism() == mechanism)
     }
 
-    /// The newest first. Empty if there is no such user.
-    pub fn of(&self, name: &str) -> &[Credential] {
+    /// Returns the user's credentials, the newest first. Empty if there is no such user.
+    pub fn of/*>credentials_of*/(&self, name: &str) -> &[Credential] {
         self.by_name.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// By name.
+    /// Returns all users with their credentials, ordered by name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &[Credential])> {
-        let all = self.by_name.iter();
-        all.map(|(name, credentials)| (name.as_str(), credentials.as_slice()))
+        let users = self.by_name.iter();
+        users.map(|(name, credentials)| (name.as_str(), credentials.as_slice()))
     }
 
-    /// It stays true when the last user is deleted.
+    /// Returns whether a user was ever created, even if all were deleted since.
     pub fn has_ever_had_user(&self) -> bool {
         self.revision > 0
     }
 
+    /// Returns a number that increases with each change of the users, and is the same on all nodes.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The user's credentials after a change.
-    pub(super) fn changed(&self, change: &UserChange) -> Result<Vec<Credential>, Error> {
+    /// Validates `change`, and returns the credentials that its user would have afterwards, the
+    /// newest first.
+    pub(super) fn changed/*>credentials_after*/(&self, change: &UserChange) -> Result<Vec<Credential>, Error> {
         change.check()?;
         let name = &change.name;
         if let Some(missing) = change
@@ -212,25 +240,26 @@ impl Users {
             .iter()
             .find(|m| self.credential(name, **m).is_none())
         {
-            let why = format!("user {name} has no credential for {}", missing.name());
-            return Err(Error::new(Kind::UnknownCredential, why));
+            let message = format!("user {name} has no credential for {}", missing.name());
+            return Err(Error::new(Kind::UnknownCredential, message));
         }
         if self.of(name).is_empty() && self.by_name.len() >= USERS_MAX {
-            let why = format!("a cluster has at most {USERS_MAX} users: delete some");
-            return Err(Error::new(Kind::PolicyViolation, why));
+            let message = format!("a cluster has at most {USERS_MAX} users: delete some");
+            return Err(Error::new(Kind::PolicyViolation, message));
         }
         let before = self.of(name);
-        let set = |mechanism| change.set.iter().find(|new| new.mechanism() == mechanism);
-        // A deletion takes one mechanism, as in Kafka. The twin may be the only administrator's last credential.
-        let ends_its_twin = |old: &Credential| set(old.mechanism()).is_some_and(|new| new != old);
-        let kept = before.iter().filter(|old| match set(old.mechanism()) {
+        let new_for = |mechanism| change.set.iter().find(|new| new.mechanism() == mechanism);
+        // Replacing a credential also removes its twin. A deletion affects only its own mechanism,
+        // as in Kafka, because the twin may be the only administrator's last credential.
+        let is_replaced = |old: &Credential| new_for(old.mechanism()).is_some_and(|new| new != old);
+        let kept = before.iter().filter(|old| match new_for(old.mechanism()) {
             Some(new) => new == *old,
             None if change.delete.contains(&old.mechanism()) => false,
             None => !before
                 .iter()
-                .any(|other| other.is_twin_of(old) && ends_its_twin(other)),
+                .any(|other| other.is_twin_of(old) && is_replaced(other)),
         });
-        let added = ScramMechanism::ALL.into_iter().filter_map(set);
+        let added = ScramMechanism::ALL.into_iter().filter_map(new_for);
         Ok(added
             .filter(|new| !before.contains(new))
             .chain(kept)
@@ -238,6 +267,7 @@ impl Users {
             .collect())
     }
 
+    /// Replaces all credentials of a user. An empty list deletes the user.
     pub(super) fn set(&mut self, name: &str, credentials: &[Credential]) {
         match credentials {
             [] => self.by_name.remove(name),
