@@ -1,4 +1,4 @@
-//! Classic groups.
+//! Tests of classic groups: joins, rebalances, timeouts and static members.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use crate::Error;
 
 #[test]
 fn a_first_group_waits_for_more_members_and_one_of_them_leads() {
-    let mut bench = Bench::new();
-    let first = bench.ask(Request::Join(join("g", "", &["range", "sticky"])));
-    bench.pass_ms(2_000);
-    let second = bench.ask(Request::Join(join("g", "", &["sticky"])));
-    assert_eq!(bench.state("g"), Ok("PreparingRebalance"));
-    // The second came within the delay, so it is waited for more.
-    bench.pass_ms(2_000);
-    assert_eq!(bench.answer(first), None);
-    bench.pass_ms(2_000);
-    let first = bench.joined(first);
-    let second = bench.joined(second);
+    let mut harness = Bench::new();
+    let first = harness.ask(Request::Join(join("g", "", &["range", "sticky"])));
+    harness.pass_ms(2_000);
+    let second = harness.ask(Request::Join(join("g", "", &["sticky"])));
+    assert_eq!(harness.state("g"), Ok("PreparingRebalance"));
+    // The second member arrived within the initial delay, which extends it.
+    harness.pass_ms(2_000);
+    assert_eq!(harness.answer(first), None);
+    harness.pass_ms(2_000);
+    let first = harness.joined(first);
+    let second = harness.joined(second);
     assert_eq!((first.generation, second.generation), (1, 1));
     assert_eq!(first.protocol, "sticky");
     assert_eq!(first.leader, second.leader);
@@ -29,142 +29,142 @@ fn a_first_group_waits_for_more_members_and_one_of_them_leads() {
     };
     assert_eq!((leader.members.len(), other.members.len()), (2, 0));
 
-    let waits = bench.sync(other, &[]);
-    assert_eq!(bench.answer(waits), None);
-    let led = bench.sync(
+    let waiting = harness.sync(other, &[]);
+    assert_eq!(harness.answer(waiting), None);
+    let leader_sync = harness.sync(
         leader,
         &[(&other.member, b"theirs"), (&leader.member, b"mine")],
     );
-    for (token, expected) in [(waits, &b"theirs"[..]), (led, b"mine")] {
-        match bench.answer(token) {
+    for (token, expected) in [(waiting, &b"theirs"[..]), (leader_sync, b"mine")] {
+        match harness.answer(token) {
             Some(Ok(Reply::Synced(synced))) => assert_eq!(synced.assignment, expected),
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(bench.state("g"), Ok("Stable"));
-    assert!(is_done(&bench.heartbeat(leader)));
+    assert_eq!(harness.state("g"), Ok("Stable"));
+    assert!(is_done(&harness.heartbeat(leader)));
 }
 
 #[test]
-fn no_delay_is_no_delay() {
-    let mut bench = Bench::new();
-    bench.settings.groups.initial_delay = Duration::ZERO;
-    let first = bench.ask(Request::Join(join("g", "", &["range"])));
-    assert_eq!(bench.joined(first).generation, 1);
+fn no_delay_is_no_delay/*>without_an_initial_delay_the_first_member_joins_at_once*/() {
+    let mut harness = Bench::new();
+    harness.settings.groups.initial_delay = Duration::ZERO;
+    let first = harness.ask(Request::Join(join("g", "", &["range"])));
+    assert_eq!(harness.joined(first).generation, 1);
 }
 
 #[test]
 fn a_member_that_can_take_an_id_gets_one_first() {
-    let mut bench = Bench::new();
-    let mut asked = join("g", "", &["range"]);
-    asked.abilities.takes_id = true;
-    let Ok(Reply::JoinAs(id)) = bench.tell(Request::Join(asked.clone())) else {
-        panic!("an id");
+    let mut harness = Bench::new();
+    let mut request = join("g", "", &["range"]);
+    request.abilities.takes_id = true;
+    let Ok(Reply::JoinAs(id)) = harness.tell(Request::Join(request.clone())) else {
+        panic!("expected a member id");
     };
     assert!(id.starts_with("c-"), "{id}");
-    asked.member = id.clone();
-    let token = bench.ask(Request::Join(asked.clone()));
-    bench.pass_ms(3_000);
-    assert_eq!(bench.joined(token).member, id);
-    // An id that nobody was given, and one whose time is up.
-    asked.member = "other".to_owned();
-    assert_eq!(bench.tell(Request::Join(asked.clone())), unknown());
-    asked.member = String::new();
-    let Ok(Reply::JoinAs(late)) = bench.tell(Request::Join(asked.clone())) else {
-        panic!("an id");
+    request.member = id.clone();
+    let token = harness.ask(Request::Join(request.clone()));
+    harness.pass_ms(3_000);
+    assert_eq!(harness.joined(token).member, id);
+    // An id that was never issued is refused, and so is an expired one.
+    request.member = "other".to_owned();
+    assert_eq!(harness.tell(Request::Join(request.clone())), unknown());
+    request.member = String::new();
+    let Ok(Reply::JoinAs(late)) = harness.tell(Request::Join(request.clone())) else {
+        panic!("expected a member id");
     };
-    bench.pass_ms(10_001);
-    asked.member = late;
-    assert_eq!(bench.tell(Request::Join(asked)), unknown());
+    harness.pass_ms(10_001);
+    request.member = late;
+    assert_eq!(harness.tell(Request::Join(request)), unknown());
 }
 
 #[test]
-fn a_rebalance_tells_the_others_and_waits_for_them() {
-    let mut bench = Bench::new();
-    let old = bench.stable(2);
-    let third = bench.ask(Request::Join(join("g", "", &["range"])));
-    assert_eq!(bench.heartbeat(&old[0]), Err(Error::RebalanceInProgress));
-    let wrong = membership(old[0].generation + 1, &old[0].member);
+fn a_rebalance_tells_the_others_and_waits_for_them/*>a_rebalance_notifies_the_other_members_and_waits_for_them*/() {
+    let mut harness = Bench::new();
+    let members = harness.stable(2);
+    let third = harness.ask(Request::Join(join("g", "", &["range"])));
+    assert_eq!(harness.heartbeat(&members[0]), Err(Error::RebalanceInProgress));
+    let wrong = membership(members[0].generation + 1, &members[0].member);
     let heartbeat = Heartbeat {
         group: "g".to_owned(),
         membership: wrong,
     };
     assert_eq!(
-        bench.tell(Request::Heartbeat(heartbeat)),
+        harness.tell(Request::Heartbeat(heartbeat)),
         Err(Error::IllegalGeneration)
     );
-    let back: Vec<_> = old
+    let rejoined: Vec<_> = members
         .iter()
-        .map(|member| bench.ask(Request::Join(join("g", &member.member, &["range"]))))
+        .map(|member| harness.ask(Request::Join(join("g", &member.member, &["range"]))))
         .collect();
-    let generations: Vec<i32> = back.iter().map(|t| bench.joined(*t).generation).collect();
+    let generations: Vec<i32> = rejoined.iter().map(|t| harness.joined(*t).generation).collect();
     assert_eq!(generations, [2, 2]);
-    let third = bench.joined(third);
+    let third = harness.joined(third);
     assert_eq!(third.generation, 2);
-    // Before the leader has spoken, offsets of the generation are not known to be its own.
+    // Commits are refused until the leader has assigned the partitions.
     let early = commit("g", membership(2, &third.member), "t", 1);
     assert_eq!(
-        bench.tell(Request::Commit(early)),
+        harness.tell(Request::Commit(early)),
         Err(Error::RebalanceInProgress)
     );
 }
 
 #[test]
-fn who_does_not_join_in_time_is_left_behind() {
-    let mut bench = Bench::new();
-    let old = bench.stable(2);
-    let rejoins = bench.ask(Request::Join(join("g", &old[0].member, &["range"])));
+fn who_does_not_join_in_time_is_left_behind/*>a_member_that_does_not_rejoin_in_time_is_removed*/() {
+    let mut harness = Bench::new();
+    let members = harness.stable(2);
+    let rejoins = harness.ask(Request::Join(join("g", &members[0].member, &["range"])));
     for _ in 0..7 {
-        // It is alive, but does not join.
-        let _ = bench.heartbeat(&old[1]);
-        bench.pass_ms(9_000);
+        // The second member sends heartbeats, but does not rejoin.
+        let _ = harness.heartbeat(&members[1]);
+        harness.pass_ms(9_000);
     }
-    assert_eq!(bench.joined(rejoins).members.len(), 1);
-    assert_eq!(bench.heartbeat(&old[1]), unknown());
+    assert_eq!(harness.joined(rejoins).members.len(), 1);
+    assert_eq!(harness.heartbeat(&members[1]), unknown());
 }
 
 #[test]
 fn a_silent_member_is_lost_after_its_session() {
-    let mut bench = Bench::new();
-    let old = bench.stable(1);
-    bench.pass_ms(9_999);
-    assert!(is_done(&bench.heartbeat(&old[0])));
-    bench.pass_ms(9_999);
-    assert_eq!(bench.state("g"), Ok("Stable"));
-    bench.pass_ms(2);
-    assert_eq!(bench.state("g"), Ok("Empty"));
-    assert_eq!(bench.heartbeat(&old[0]), unknown());
+    let mut harness = Bench::new();
+    let members = harness.stable(1);
+    harness.pass_ms(9_999);
+    assert!(is_done(&harness.heartbeat(&members[0])));
+    harness.pass_ms(9_999);
+    assert_eq!(harness.state("g"), Ok("Stable"));
+    harness.pass_ms(2);
+    assert_eq!(harness.state("g"), Ok("Empty"));
+    assert_eq!(harness.heartbeat(&members[0]), unknown());
 }
 
 #[test]
-fn who_gets_no_assignment_in_time_is_left_behind() {
-    let mut bench = Bench::new();
-    let token = bench.ask(Request::Join(join("g", "", &["range"])));
-    bench.pass_ms(3_000);
-    let joined = bench.joined(token);
+fn who_gets_no_assignment_in_time_is_left_behind/*>a_member_that_does_not_sync_in_time_is_removed*/() {
+    let mut harness = Bench::new();
+    let token = harness.ask(Request::Join(join("g", "", &["range"])));
+    harness.pass_ms(3_000);
+    let joined = harness.joined(token);
     for _ in 0..10 {
-        let _ = bench.heartbeat(&joined);
-        bench.pass_ms(9_000);
+        let _ = harness.heartbeat(&joined);
+        harness.pass_ms(9_000);
     }
-    assert_eq!(bench.state("g"), Ok("Empty"));
+    assert_eq!(harness.state("g"), Ok("Empty"));
 }
 
 #[test]
 fn a_follower_that_joins_again_unchanged_moves_nobody_and_a_leader_moves_all() {
-    let mut bench = Bench::new();
-    let old = bench.stable(2);
-    let again = bench.ask(Request::Join(join("g", &old[1].member, &["range"])));
-    let again = bench.joined(again);
+    let mut harness = Bench::new();
+    let members = harness.stable(2);
+    let again = harness.ask(Request::Join(join("g", &members[1].member, &["range"])));
+    let again = harness.joined(again);
     assert_eq!((again.generation, again.members.len()), (1, 0));
-    let leads = bench.ask(Request::Join(join("g", &old[0].member, &["range"])));
-    assert_eq!(bench.answer(leads), None);
-    assert_eq!(bench.state("g"), Ok("PreparingRebalance"));
+    let leader_join = harness.ask(Request::Join(join("g", &members[0].member, &["range"])));
+    assert_eq!(harness.answer(leader_join), None);
+    assert_eq!(harness.state("g"), Ok("PreparingRebalance"));
 }
 
 #[test]
 fn a_member_without_a_common_protocol_is_refused() {
-    let mut bench = Bench::new();
-    bench.stable(1);
+    let mut harness = Bench::new();
+    harness.stable(1);
     for other in [
         join("g", "", &["sticky"]),
         Join {
@@ -174,7 +174,7 @@ fn a_member_without_a_common_protocol_is_refused() {
         join("g", "", &[]),
     ] {
         assert_eq!(
-            bench.tell(Request::Join(other)),
+            harness.tell(Request::Join(other)),
             Err(Error::InconsistentProtocol)
         );
     }
@@ -182,24 +182,25 @@ fn a_member_without_a_common_protocol_is_refused() {
 
 #[test]
 fn bounds_of_sessions_and_members() {
-    let mut bench = Bench::new();
+    let mut harness = Bench::new();
     for session_ms in [-1, 5_999, 1_800_001] {
-        let asked = Join {
+        let request = Join {
             session_ms,
             ..join("g", "", &["range"])
         };
-        let refused = bench.tell(Request::Join(asked));
+        let refused = harness.tell(Request::Join(request));
         assert_eq!(refused, Err(Error::InvalidSessionTimeout));
     }
     // A refused first member leaves no group behind.
-    assert_eq!(bench.state("g"), Err(Error::GroupNotFound));
-    bench.settings.groups.members_max = 1;
-    bench.stable(1);
-    let second = bench.tell(Request::Join(join("g", "", &["range"])));
+    assert_eq!(harness.state("g"), Err(Error::GroupNotFound));
+    harness.settings.groups.members_max = 1;
+    harness.stable(1);
+    let second = harness.tell(Request::Join(join("g", "", &["range"])));
     assert_eq!(second, Err(Error::GroupFull));
 }
 
-fn fixed(instance: &str, skips_assignment: bool) -> Join {
+/// Returns the JoinGroup request of a static member without a member id.
+fn fixed/*>static_join*/(instance: &str, skips_assignment: bool) -> Join {
     Join {
         instance: Some(instance.to_owned()),
         abilities: Abilities {
@@ -212,22 +213,22 @@ fn fixed(instance: &str, skips_assignment: bool) -> Join {
 
 #[test]
 fn a_static_member_comes_back_without_a_rebalance_and_fences_the_one_before() {
-    let mut bench = Bench::new();
-    let first = bench.ask(Request::Join(fixed("i", true)));
-    bench.pass_ms(3_000);
-    let first = bench.joined(first);
-    let synced = bench.sync(&first, &[(&first.member, b"all")]);
-    assert!(bench.answer(synced).is_some());
+    let mut harness = Bench::new();
+    let first = harness.ask(Request::Join(fixed("i", true)));
+    harness.pass_ms(3_000);
+    let first = harness.joined(first);
+    let synced = harness.sync(&first, &[(&first.member, b"all")]);
+    assert!(harness.answer(synced).is_some());
 
     for (skips, leader_is_new) in [(true, true), (false, false)] {
-        let before = bench.state("g");
-        let second = bench.ask(Request::Join(fixed("i", skips)));
-        let second = bench.joined(second);
+        let before = harness.state("g");
+        let second = harness.ask(Request::Join(fixed("i", skips)));
+        let second = harness.joined(second);
         assert_eq!((second.generation, second.skip_assignment), (1, skips));
         assert_eq!(second.leader == second.member, leader_is_new);
-        assert_eq!(bench.state("g"), before);
-        let token = bench.sync(&second, &[]);
-        match bench.answer(token) {
+        assert_eq!(harness.state("g"), before);
+        let token = harness.sync(&second, &[]);
+        match harness.answer(token) {
             Some(Ok(Reply::Synced(synced))) => assert_eq!(synced.assignment, &b"all"[..]),
             other => panic!("{other:?}"),
         }
@@ -241,104 +242,104 @@ fn a_static_member_comes_back_without_a_rebalance_and_fences_the_one_before() {
         membership: old.clone(),
     };
     let fenced = Err(Error::FencedInstance);
-    assert_eq!(bench.tell(Request::Heartbeat(heartbeat)), fenced);
+    assert_eq!(harness.tell(Request::Heartbeat(heartbeat)), fenced);
     assert_eq!(
-        bench.tell(Request::Commit(commit("g", old, "t", 1))),
+        harness.tell(Request::Commit(commit("g", old, "t", 1))),
         fenced
     );
 }
 
 #[test]
 fn leaving_is_per_member() {
-    let mut bench = Bench::new();
-    let old = bench.stable(2);
+    let mut harness = Bench::new();
+    let members = harness.stable(2);
     assert_eq!(
-        bench.leave("nobody"),
+        harness.leave("nobody"),
         Ok(Reply::Left(vec![Err(Error::UnknownMember)]))
     );
-    assert_eq!(bench.state("g"), Ok("Stable"));
-    assert_eq!(bench.leave(&old[1].member), Ok(Reply::Left(vec![Ok(())])));
-    assert_eq!(bench.state("g"), Ok("PreparingRebalance"));
-    assert_eq!(bench.leave(&old[0].member), Ok(Reply::Left(vec![Ok(())])));
-    assert_eq!(bench.state("g"), Ok("Empty"));
+    assert_eq!(harness.state("g"), Ok("Stable"));
+    assert_eq!(harness.leave(&members[1].member), Ok(Reply::Left(vec![Ok(())])));
+    assert_eq!(harness.state("g"), Ok("PreparingRebalance"));
+    assert_eq!(harness.leave(&members[0].member), Ok(Reply::Left(vec![Ok(())])));
+    assert_eq!(harness.state("g"), Ok("Empty"));
 }
 
 #[test]
 fn a_group_outlives_its_coordinator() {
-    let mut bench = Bench::new();
-    let old = bench.stable(2);
-    bench.reload();
-    assert_eq!(bench.state("g"), Ok("Stable"));
-    for member in &old {
-        assert!(is_done(&bench.heartbeat(member)));
+    let mut harness = Bench::new();
+    let members = harness.stable(2);
+    harness.reload();
+    assert_eq!(harness.state("g"), Ok("Stable"));
+    for member in &members {
+        assert!(is_done(&harness.heartbeat(member)));
     }
-    bench.pass_ms(10_001);
-    assert_eq!(bench.state("g"), Ok("Empty"));
-    bench.reload();
-    assert_eq!(bench.state("g"), Ok("Empty"));
-    // Generations go on where they were.
-    let token = bench.ask(Request::Join(join("g", "", &["range"])));
-    bench.pass_ms(3_000);
-    assert!(bench.joined(token).generation > 2);
+    harness.pass_ms(10_001);
+    assert_eq!(harness.state("g"), Ok("Empty"));
+    harness.reload();
+    assert_eq!(harness.state("g"), Ok("Empty"));
+    // Generations continue from the stored one.
+    let token = harness.ask(Request::Join(join("g", "", &["range"])));
+    harness.pass_ms(3_000);
+    assert!(harness.joined(token).generation > 2);
 }
 
 #[test]
-fn who_repeats_its_first_request_to_join_still_waits() {
-    let mut bench = Bench::new();
-    let old = bench.stable(1);
-    let mut asked = join("g", "", &["range"]);
-    asked.abilities.takes_id = true;
-    let Ok(Reply::JoinAs(id)) = bench.tell(Request::Join(asked.clone())) else {
-        panic!("an id");
+fn who_repeats_its_first_request_to_join_still_waits/*>a_new_member_that_repeats_its_join_keeps_waiting*/() {
+    let mut harness = Bench::new();
+    let members = harness.stable(1);
+    let mut request = join("g", "", &["range"]);
+    request.abilities.takes_id = true;
+    let Ok(Reply::JoinAs(id)) = harness.tell(Request::Join(request.clone())) else {
+        panic!("expected a member id");
     };
-    asked.member = id.clone();
-    let lost = bench.ask(Request::Join(asked.clone()));
-    bench.pass_ms(1_000);
-    let waits = bench.ask(Request::Join(asked));
-    assert!(bench.answer(lost).is_some());
-    // The other one takes longer than a session to come.
+    request.member = id.clone();
+    let lost = harness.ask(Request::Join(request.clone()));
+    harness.pass_ms(1_000);
+    let waiting = harness.ask(Request::Join(request));
+    assert!(harness.answer(lost).is_some());
+    // The existing member takes longer than a session timeout to rejoin.
     for _ in 0..5 {
-        assert_eq!(bench.heartbeat(&old[0]), Err(Error::RebalanceInProgress));
-        bench.pass_ms(9_000);
+        assert_eq!(harness.heartbeat(&members[0]), Err(Error::RebalanceInProgress));
+        harness.pass_ms(9_000);
     }
-    assert_eq!(bench.answer(waits), None);
-    let back = bench.ask(Request::Join(join("g", &old[0].member, &["range"])));
-    assert!(bench.answer(back).is_some());
-    assert_eq!(bench.joined(waits).member, id);
+    assert_eq!(harness.answer(waiting), None);
+    let rejoined = harness.ask(Request::Join(join("g", &members[0].member, &["range"])));
+    assert!(harness.answer(rejoined).is_some());
+    assert_eq!(harness.joined(waiting).member, id);
 }
 
 #[test]
 fn offsets_of_a_transaction_are_taken_while_a_rebalance_completes() {
-    let mut bench = Bench::new();
-    let token = bench.ask(Request::Join(join("g", "", &["range"])));
-    bench.pass_ms(3_000);
-    let joined = bench.joined(token);
-    assert_eq!(bench.state("g"), Ok("CompletingRebalance"));
+    let mut harness = Bench::new();
+    let token = harness.ask(Request::Join(join("g", "", &["range"])));
+    harness.pass_ms(3_000);
+    let joined = harness.joined(token);
+    assert_eq!(harness.state("g"), Ok("CompletingRebalance"));
     for (generation, expected) in [
         (1, Ok(Reply::Partitions(vec![Ok(())]))),
         (2, Err(Error::IllegalGeneration)),
     ] {
-        let own = membership(generation, &joined.member);
+        let sender = membership(generation, &joined.member);
         let request = Request::TransactionalCommit(TransactionalCommit {
             producer: producer(9),
-            commit: commit("g", own, "t", 5),
+            commit: commit("g", sender, "t", 5),
         });
-        assert_eq!(bench.tell(request), expected);
+        assert_eq!(harness.tell(request), expected);
     }
 }
 
 #[test]
 fn however_long_a_name_is_an_id_made_of_it_can_be_stored() {
-    // One that ends within a character, too.
+    // The second name reaches the length limit in the middle of a character.
     for name in ["x".repeat(32_767), "€".repeat(10_922)] {
         for instance in [None, Some(name.clone())] {
-            let mut bench = Bench::new();
-            let mut asked = join("g", "", &["range"]);
-            asked.client.id.clone_from(&name);
-            asked.instance = instance;
-            let token = bench.ask(Request::Join(asked));
-            bench.pass_ms(3_000);
-            let joined = bench.joined(token);
+            let mut harness = Bench::new();
+            let mut request = join("g", "", &["range"]);
+            request.client.id.clone_from(&name);
+            request.instance = instance;
+            let token = harness.ask(Request::Join(request));
+            harness.pass_ms(3_000);
+            let joined = harness.joined(token);
             assert!(joined.member.len() <= 32_767);
             let sync = Sync {
                 group: "g".to_owned(),
@@ -350,10 +351,10 @@ fn however_long_a_name_is_an_id_made_of_it_can_be_stored() {
                 protocol: None,
                 assignments: Vec::new(),
             };
-            let token = bench.ask(Request::Sync(sync));
-            assert!(matches!(bench.answer(token), Some(Ok(Reply::Synced(_)))));
-            bench.reload();
-            assert_eq!(bench.state("g"), Ok("Stable"));
+            let token = harness.ask(Request::Sync(sync));
+            assert!(matches!(harness.answer(token), Some(Ok(Reply::Synced(_)))));
+            harness.reload();
+            assert_eq!(harness.state("g"), Ok("Stable"));
         }
     }
 }

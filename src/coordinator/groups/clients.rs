@@ -1,4 +1,4 @@
-//! Clients of both protocols, for tests.
+//! Simulated classic, KIP-848 and Kafka Streams clients, for tests.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,12 +13,14 @@ use super::testing::*;
 use super::*;
 use crate::{Event, Result};
 
-/// A client of KIP-848: it does what it is told, and says so.
-pub(super) struct Client848 {
+/// A KIP-848 consumer that adopts each assignment at once, and reports it in its next heartbeat.
+pub(super) struct Client848/*>TestConsumer*/ {
     pub(super) id: String,
     pub(super) epoch: i32,
     pub(super) instance: Option<String>,
+    /// The names of the subscribed topics.
     pub(super) topics: Vec<String>,
+    /// The partitions that the client currently owns.
     pub(super) owned: BTreeSet<(TopicId, i32)>,
 }
 
@@ -33,6 +35,7 @@ impl Client848 {
         }
     }
 
+    /// Builds a full heartbeat for the group `g` from the client's state.
     pub(super) fn request(&self) -> ConsumerHeartbeat {
         let mut owned: Vec<(TopicId, Vec<i32>)> = Vec::new();
         for (topic, partition) in &self.owned {
@@ -58,42 +61,47 @@ impl Client848 {
         }
     }
 
-    /// One heartbeat, of which it takes the answer.
-    pub(super) fn beat(&mut self, bench: &mut Bench) -> Result<()> {
-        self.send(bench, self.request())
+    /// Sends one heartbeat, and applies the response.
+    pub(super) fn beat/*>heartbeat*/(&mut self, harness: &mut Bench) -> Result<()> {
+        self.send(harness, self.request())
     }
 
-    pub(super) fn send(&mut self, bench: &mut Bench, request: ConsumerHeartbeat) -> Result<()> {
-        beat(bench, request).map(|told| self.take(told))
+    /// Sends the given heartbeat, and applies the response.
+    pub(super) fn send(&mut self, harness: &mut Bench, request: ConsumerHeartbeat) -> Result<()> {
+        beat(harness, request).map(|response| self.take(response))
     }
 
-    pub(super) fn take(&mut self, told: Beat) {
-        self.epoch = told.epoch;
-        if let Some(assignment) = told.assignment {
-            let all = assignment.iter();
-            self.owned = all
+    /// Adopts the epoch and any assignment of a heartbeat response.
+    pub(super) fn take/*>apply_response*/(&mut self, response: Beat) {
+        self.epoch = response.epoch;
+        if let Some(assignment) = response.assignment {
+            let topics = assignment.iter();
+            self.owned = topics
                 .flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
                 .collect();
         }
     }
 }
 
-pub(super) fn beat(bench: &mut Bench, request: ConsumerHeartbeat) -> Result<Beat> {
-    match bench.tell(Request::ConsumerHeartbeat(Box::new(request))) {
-        Ok(Reply::Beat(told)) => Ok(told),
+/// Sends a heartbeat, and returns the response without applying it to any client.
+pub(super) fn beat/*>send_consumer_heartbeat*/(harness: &mut Bench, request: ConsumerHeartbeat) -> Result<Beat> {
+    match harness.tell(Request::ConsumerHeartbeat(Box::new(request))) {
+        Ok(Reply::Beat(response)) => Ok(response),
         Ok(other) => panic!("{other:?}"),
         Err(error) => Err(error),
     }
 }
 
-pub(super) fn describe(bench: &mut Bench) -> DescribedConsumer {
-    match bench.tell(Request::DescribeConsumer("g".to_owned())) {
+/// Returns the description of the consumer group `g`.
+pub(super) fn describe/*>describe_consumer_group*/(harness: &mut Bench) -> DescribedConsumer {
+    match harness.tell(Request::DescribeConsumer("g".to_owned())) {
         Ok(Reply::DescribedConsumer(described)) => described,
         other => panic!("{other:?}"),
     }
 }
 
-pub(super) fn words(topics: &[&str], owned: Option<(&str, &[i32])>) -> Bytes {
+/// Encodes a classic consumer's subscription, with the partitions that it owns of one topic.
+pub(super) fn words/*>encode_subscription*/(topics: &[&str], owned: Option<(&str, &[i32])>) -> Bytes {
     let owned = owned.map(|(topic, partitions)| ConsumerProtocolPartitions {
         topic,
         partitions: partitions.into(),
@@ -106,7 +114,8 @@ pub(super) fn words(topics: &[&str], owned: Option<(&str, &[i32])>) -> Bytes {
     value.encode(1).unwrap()
 }
 
-pub(super) fn all_of_t(partitions: &[i32]) -> Bytes {
+/// Encodes a classic assignment of these partitions of the topic `t`.
+pub(super) fn all_of_t/*>encode_assignment*/(partitions: &[i32]) -> Bytes {
     let topic = ConsumerProtocolPartitions {
         topic: "t",
         partitions: partitions.into(),
@@ -118,6 +127,7 @@ pub(super) fn all_of_t(partitions: &[i32]) -> Bytes {
     value.encode(1).unwrap()
 }
 
+/// Returns the JoinGroup request of a consumer that subscribes to `t`, and owns these partitions.
 pub(super) fn classic_join(member: &str, owned: &[i32]) -> Join {
     Join {
         protocols: vec![("range".to_owned(), words(&["t"], Some(("t", owned))))],
@@ -125,42 +135,43 @@ pub(super) fn classic_join(member: &str, owned: &[i32]) -> Join {
     }
 }
 
-pub(super) fn partitions_in(bytes: &[u8]) -> Vec<i32> {
-    let words = ConsumerProtocolAssignment::decode(bytes).unwrap();
-    let topics = words.assigned_partitions.iter();
+pub(super) fn partitions_in/*>decode_assigned_partitions*/(bytes: &[u8]) -> Vec<i32> {
+    let assignment = ConsumerProtocolAssignment::decode(bytes).unwrap();
+    let topics = assignment.assigned_partitions.iter();
     topics
         .flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>())
         .collect()
 }
 
 impl Bench {
-    /// A stable group of one classic consumer, which has all of `t`.
-    pub(super) fn classic_alone(&mut self, join: Join, partitions: &[i32]) -> Joined {
+    /// Forms a stable group of one classic consumer, which is assigned these partitions of `t`.
+    pub(super) fn classic_alone/*>stable_classic_consumer*/(&mut self, join: Join, partitions: &[i32]) -> Joined {
         let token = self.ask(Request::Join(join));
         self.pass_ms(3_000);
         let joined = self.joined(token);
-        let everything = Sync {
+        let sync = Sync {
             group: "g".to_owned(),
             membership: membership(joined.generation, &joined.member),
             protocol_type: None,
             protocol: None,
             assignments: vec![(joined.member.clone(), all_of_t(partitions))],
         };
-        let token = self.ask(Request::Sync(everything));
+        let token = self.ask(Request::Sync(sync));
         assert!(self.answer(token).is_some());
         joined
     }
 }
 
-fn internal(name: &str) -> InternalTopic {
+fn internal/*>internal_topic*/(name: &str) -> InternalTopic {
     InternalTopic {
         name: name.to_owned(),
         ..InternalTopic::default()
     }
 }
 
-/// An application that counts what is in `t`: the first part gives it new keys, the second has the counts.
-pub(super) fn counting() -> Topology {
+/// Returns a topology that counts the records of `t`. The first subtopology repartitions them, and
+/// the second keeps the counts.
+pub(super) fn counting/*>counting_topology*/() -> Topology {
     let first = Subtopology {
         id: "0".to_owned(),
         sources: vec!["t".to_owned()],
@@ -179,9 +190,10 @@ pub(super) fn counting() -> Topology {
     }
 }
 
-/// A thread of an application of Kafka Streams: it does what it is told, and says so.
+/// A Kafka Streams thread that adopts its tasks at once, and reports them in its next heartbeat.
 pub(super) struct StreamsClient {
     pub(super) id: String,
+    /// The id of the process in which the thread runs.
     pub(super) process: String,
     pub(super) instance: Option<String>,
     pub(super) epoch: i32,
@@ -199,6 +211,7 @@ impl StreamsClient {
         }
     }
 
+    /// Builds a heartbeat for the group `g`. It includes the topology if the client is joining.
     pub(super) fn request(&self) -> StreamsHeartbeat {
         StreamsHeartbeat {
             group: "g".to_owned(),
@@ -214,35 +227,38 @@ impl StreamsClient {
         }
     }
 
-    pub(super) fn take(&mut self, told: &StreamsBeat) {
-        self.epoch = told.epoch;
-        if let Some(tasks) = &told.tasks {
+    /// Adopts the epoch and any tasks of a heartbeat response.
+    pub(super) fn take/*>apply_response*/(&mut self, response: &StreamsBeat) {
+        self.epoch = response.epoch;
+        if let Some(tasks) = &response.tasks {
             self.tasks.clone_from(tasks);
         }
     }
 
-    /// One heartbeat, of which it takes the answer.
-    pub(super) fn beat(&mut self, bench: &mut Bench) -> Result<StreamsBeat> {
-        let told = bench.streams(self.request())?;
-        self.take(&told);
-        Ok(told)
+    /// Sends one heartbeat, and applies the response.
+    pub(super) fn beat/*>heartbeat*/(&mut self, harness: &mut Bench) -> Result<StreamsBeat> {
+        let response = harness.streams(self.request())?;
+        self.take(&response);
+        Ok(response)
     }
 }
 
 impl Bench {
-    /// A heartbeat; the topics that it asks for are made.
-    pub(super) fn streams(&mut self, request: StreamsHeartbeat) -> Result<StreamsBeat> {
+    /// Sends a Streams heartbeat, and creates the internal topics that the response lists as
+    /// missing.
+    pub(super) fn streams/*>streams_heartbeat*/(&mut self, request: StreamsHeartbeat) -> Result<StreamsBeat> {
         match self.tell(Request::StreamsHeartbeat(Box::new(request))) {
-            Ok(Reply::StreamsBeat(told)) => {
-                self.make(&told.missing);
-                Ok(*told)
+            Ok(Reply::StreamsBeat(response)) => {
+                self.make(&response.missing);
+                Ok(*response)
             }
             Ok(other) => panic!("{other:?}"),
             Err(error) => Err(error),
         }
     }
 
-    pub(super) fn make(&mut self, missing: &[InternalTopic]) {
+    /// Creates these topics, and notifies the coordinator.
+    pub(super) fn make/*>create_internal_topics*/(&mut self, missing: &[InternalTopic]) {
         for topic in missing {
             self.topic(&topic.name, u32::try_from(topic.partitions).unwrap());
         }

@@ -1,4 +1,4 @@
-//! What a step of one group works with, and what it leaves.
+//! The context of one step of a group: its inputs, and the records and replies that it produces.
 
 use std::time::Duration;
 
@@ -6,31 +6,35 @@ use corelog_base::{Monotonic, Random, TimestampMs};
 
 use super::Reply;
 use crate::{
-    At, Effect, GroupSettings, Reply as Answer, Result, Settings, Stored, StreamsSettings, Token,
+    At, Effect, GroupSettings, Reply as AnyReply, Result, Settings, Stored, StreamsSettings, Token,
 };
 
-/// How much of a name goes into an id: no string of the protocol or of a record is longer than 32,767
-/// bytes, and 37 come behind it.
-const NAME_BYTES_MAX: usize = 32_730;
+/// The longest prefix of a generated member id. Strings in the protocol and in records have at most
+/// 32,767 bytes, and the hyphen and UUID take 37.
+const NAME_BYTES_MAX/*>MEMBER_ID_PREFIX_BYTES_MAX*/: usize = 32_730;
 
-/// Records come before replies: whatever a reply tells has been appended before it.
-pub(super) struct Cx<'a> {
-    pub(super) at: &'a At<'a>,
+/// The time and settings for one step of a group, and the records, replies and timer that the step
+/// produces.
+///
+/// Records are emitted before replies, so everything that a reply reveals has been appended.
+pub(super) struct Cx/*>GroupContext*/<'a> {
+    pub(super) at/*>env*/: &'a At<'a>,
     pub(super) random: &'a mut Random,
-    /// Of this group.
+    /// The settings with this group's overrides applied.
     settings: Settings,
+    /// The records to append to `__consumer_offsets`.
     pub(super) records: Vec<Stored>,
     replies: Vec<(Token, Result<Reply>)>,
-    /// The earliest time at which the group wants to be looked at.
-    pub(super) wake: Option<Monotonic>,
+    /// The earliest time at which the group needs a tick.
+    pub(super) wake/*>next_tick*/: Option<Monotonic>,
 }
 
 impl<'a> Cx<'a> {
-    pub(super) fn new(at: &'a At<'a>, random: &'a mut Random, group: &str) -> Self {
+    pub(super) fn new(env: &'a At<'a>, random: &'a mut Random, group: &str) -> Self {
         Self {
-            at,
+            at: env,
             random,
-            settings: at.topics.settings_of(group, at.settings),
+            settings: env.topics.settings_of(group, env.settings),
             records: Vec::new(),
             replies: Vec::new(),
             wake: None,
@@ -41,6 +45,7 @@ impl<'a> Cx<'a> {
         self.at.now
     }
 
+    /// Returns the wall-clock time with which records are stamped.
     pub(super) fn wall(&self) -> TimestampMs {
         self.at.wall
     }
@@ -49,36 +54,38 @@ impl<'a> Cx<'a> {
         self.settings.groups
     }
 
-    /// How long a member of a share group may be silent.
-    pub(super) fn share_session(&self) -> Duration {
+    pub(super) fn share_session/*>share_session_timeout*/(&self) -> Duration {
         self.settings.shares.session
     }
 
-    pub(super) fn streams(&self) -> StreamsSettings {
+    pub(super) fn streams/*>streams_settings*/(&self) -> StreamsSettings {
         self.settings.streams
     }
 
+    /// Queues the reply to the request `token`.
     pub(super) fn reply(&mut self, token: Token, reply: Result<Reply>) {
         self.replies.push((token, reply));
     }
 
+    /// Queues a record to be appended before any reply of this step.
     pub(super) fn store(&mut self, record: Stored) {
         self.records.push(record);
     }
 
-    /// Asks to be looked at after `wait`; gives that time.
+    /// Schedules a tick for the group after `wait`, and returns that deadline.
     pub(super) fn wake_in(&mut self, wait: Duration) -> Monotonic {
-        let at = self.at.now + wait;
-        self.wake_at(at);
-        at
+        let deadline = self.at.now + wait;
+        self.wake_at(deadline);
+        deadline
     }
 
-    pub(super) fn wake_at(&mut self, at: Monotonic) {
-        self.wake = Some(self.wake.map_or(at, |known| known.min(at)));
+    /// Schedules a tick for the group at `deadline`, unless an earlier one is scheduled.
+    pub(super) fn wake_at(&mut self, deadline: Monotonic) {
+        self.wake = Some(self.wake.map_or(deadline, |earlier| earlier.min(deadline)));
     }
 
-    /// A random UUID (RFC 9562), as members are named.
-    pub(super) fn uuid(&mut self) -> String {
+    /// Returns a random version 4 UUID (RFC 9562), for member ids.
+    pub(super) fn uuid/*>random_uuid*/(&mut self) -> String {
         let high = self.random.next_u64();
         let low = self.random.next_u64();
         format!(
@@ -91,25 +98,25 @@ impl<'a> Cx<'a> {
         )
     }
 
-    /// An id for a member that calls itself `name`.
-    pub(super) fn member_id(&mut self, name: &str) -> String {
+    /// Returns a new member id: `name`, truncated if necessary, followed by a random UUID.
+    pub(super) fn member_id/*>generate_member_id*/(&mut self, name: &str) -> String {
         let ends = (0..=NAME_BYTES_MAX.min(name.len())).rev();
         let end = ends.into_iter().find(|end| name.is_char_boundary(*end));
         let name = name.get(..end.unwrap_or(0)).unwrap_or_default();
         format!("{name}-{}", self.uuid())
     }
 
-    /// What the host must do. The first append may be of a transaction, on its own.
-    pub(super) fn finish(self, out: &mut Vec<Effect>) {
+    /// Emits the step's effects: one append of all its records, and then its replies.
+    pub(super) fn finish(self, effects: &mut Vec<Effect>) {
         if !self.records.is_empty() {
-            out.push(Effect::Append {
+            effects.push(Effect::Append {
                 records: self.records,
                 producer: None,
             });
         }
         for (token, reply) in self.replies {
-            let reply = reply.map(Answer::Group);
-            out.push(Effect::Reply { token, reply });
+            let reply = reply.map(AnyReply::Group);
+            effects.push(Effect::Reply { token, reply });
         }
     }
 }

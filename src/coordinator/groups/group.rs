@@ -1,4 +1,4 @@
-//! One group: its members by one of the protocols, and its offsets.
+//! One group of any type. Dispatches requests by protocol, and migrates between protocols.
 
 use corelog_base::{Monotonic, TimestampMs, TopicId};
 use corelog_wire::kafka::internal::OffsetsKey;
@@ -15,23 +15,29 @@ use super::{
 };
 use crate::{Error, Replayed, Result, Token};
 
-pub(super) struct Group {
+/// A group of any type, with its members and committed offsets.
+pub(super) struct Group/*>CoordinatedGroup*/ {
     id: String,
     pub(super) members: Members,
     pub(super) offsets: Offsets,
-    /// When it is to be looked at.
-    pub(super) scheduled: Option<Monotonic>,
+    /// The deadline under which the group is registered in the coordinator's timers.
+    pub(super) scheduled/*>next_tick*/: Option<Monotonic>,
 }
 
-/// By protocol.
-pub(super) enum Members {
+/// The members of a group, in the form of the protocol that the group uses.
+pub(super) enum Members/*>GroupMembers*/ {
+    /// JoinGroup and SyncGroup. A group that only stores offsets is an empty classic group.
     Classic(Classic),
+    /// The consumer protocol (KIP-848).
     Consumer(Consumer),
+    /// A share group (KIP-932).
     Share(Share),
+    /// The Kafka Streams protocol (KIP-1071).
     Streams(Streams),
 }
 
 impl Group {
+    /// Creates an empty classic group. Its first member may change its type.
     pub(super) fn new(id: &str, wall: TimestampMs) -> Self {
         Self {
             id: id.to_owned(),
@@ -41,7 +47,8 @@ impl Group {
         }
     }
 
-    pub(super) fn state(&self) -> &'static str {
+    /// Returns Kafka's name of the group's state.
+    pub(super) fn state/*>state_name*/(&self) -> &'static str {
         match &self.members {
             Members::Classic(classic) => classic.state().name(),
             Members::Consumer(consumer) => consumer.state(),
@@ -50,7 +57,8 @@ impl Group {
         }
     }
 
-    pub(super) fn listed(&self) -> Listed {
+    /// Returns the group's entry for ListGroups.
+    pub(super) fn listed/*>to_listing*/(&self) -> Listed {
         let (protocol_type, kind) = match &self.members {
             Members::Classic(classic) => (classic.protocol_type.clone(), "classic"),
             Members::Consumer(_) => ("consumer".to_owned(), "consumer"),
@@ -65,21 +73,23 @@ impl Group {
         }
     }
 
+    /// Handles JoinGroup. An empty consumer or Streams group first becomes a classic group.
     pub(super) fn join(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) {
-        let left = match &self.members {
+        let other_protocol = match &self.members {
             Members::Consumer(consumer) => Some((consumer.epoch(), consumer.empty_since())),
             Members::Streams(streams) => Some((streams.epoch(), streams.empty_since())),
             Members::Classic(_) | Members::Share(_) => None,
         };
-        if let Some((epoch, Some(since))) = left {
-            // Nobody is left of the other protocol.
+        if let Some((epoch, Some(since))) = other_protocol {
+            // No member of the other protocol is left. Validate before converting, so that a
+            // refused request changes nothing.
             let classic = Classic::of_nobody(&self.id, epoch, since);
-            let judged = if join.member.is_empty() {
+            let validation = if join.member.is_empty() {
                 classic.judge(join, cx)
             } else {
                 Err(Error::UnknownMember)
             };
-            if let Err(error) = judged {
+            if let Err(error) = validation {
                 return cx.reply(token, Err(error));
             }
             self.bury_members(cx);
@@ -99,6 +109,7 @@ impl Group {
         }
     }
 
+    /// Handles SyncGroup, in a classic group or from a classic member of a consumer group.
     pub(super) fn sync(&mut self, sync: &Sync, token: Token, cx: &mut Cx<'_>) {
         match &mut self.members {
             Members::Classic(classic) => classic.sync(sync, token, cx),
@@ -110,7 +121,8 @@ impl Group {
         }
     }
 
-    pub(super) fn heartbeat(&mut self, heartbeat: &Heartbeat, token: Token, cx: &mut Cx<'_>) {
+    /// Handles Heartbeat, in a classic group or from a classic member of a consumer group.
+    pub(super) fn heartbeat/*>classic_heartbeat*/(&mut self, heartbeat: &Heartbeat, token: Token, cx: &mut Cx<'_>) {
         let reply = match &mut self.members {
             Members::Classic(classic) => classic.heartbeat(&heartbeat.membership, cx),
             Members::Consumer(consumer) => consumer.classic_heartbeat(&heartbeat.membership, cx),
@@ -119,6 +131,7 @@ impl Group {
         cx.reply(token, reply);
     }
 
+    /// Handles LeaveGroup in a classic or consumer group.
     pub(super) fn leave(&mut self, leave: &Leave, token: Token, cx: &mut Cx<'_>) {
         match &mut self.members {
             Members::Classic(classic) => classic.leave(&leave.members, token, cx),
@@ -131,14 +144,16 @@ impl Group {
         }
     }
 
-    pub(super) fn beat(
+    /// Handles ConsumerGroupHeartbeat. A joining member upgrades a classic group to a consumer
+    /// group. The caller sends any error.
+    pub(super) fn beat/*>consumer_heartbeat*/(
         &mut self,
-        beat: &ConsumerHeartbeat,
+        request: &ConsumerHeartbeat,
         token: Token,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
         if let Members::Classic(classic) = &mut self.members {
-            if beat.epoch != 0 {
+            if request.epoch != 0 {
                 return Err(Error::GroupNotFound);
             }
             if classic.state() != State::Empty {
@@ -146,36 +161,38 @@ impl Group {
             }
             let consumer = Consumer::of_classic(classic, cx.at.topics);
             let mut consumer = consumer.ok_or(Error::GroupNotFound)?;
-            consumer.judge(beat, cx)?;
+            // Validate before converting, so that a refused request changes nothing.
+            consumer.judge(request, cx)?;
             consumer.follow(classic, cx);
             self.members = Members::Consumer(consumer);
         }
         let Members::Consumer(consumer) = &mut self.members else {
             return Err(Error::GroupNotFound);
         };
-        let told = consumer.heartbeat(beat, token, cx);
+        let result = consumer.heartbeat(request, token, cx);
         self.downgrade(cx);
-        told
+        result
     }
 
-    /// A group of which nothing is left may be of any kind.
-    fn become_share(&mut self, cx: &mut Cx<'_>) {
+    /// Turns the group into a share group, if it has neither members nor offsets.
+    fn become_share/*>convert_to_share_if_vacant*/(&mut self, cx: &mut Cx<'_>) {
         if self.is_vacant() && !matches!(self.members, Members::Share(_)) {
             self.bury(cx);
             self.members = Members::Share(Share::new(&self.id));
         }
     }
 
-    /// Notes places of a share group without members, which is made if there is none.
-    pub(super) fn begin_shared(
+    /// Records that an empty share group has state in these partitions. A vacant group first
+    /// becomes a share group.
+    pub(super) fn begin_shared/*>initialize_share_partitions*/(
         &mut self,
-        places: &[(TopicId, i32)],
+        partitions: &[(TopicId, i32)],
         cx: &mut Cx<'_>,
     ) -> Result<()> {
         self.become_share(cx);
         match &mut self.members {
             Members::Share(share) if share.members.is_empty() => {
-                share.begin(places, cx);
+                share.begin(partitions, cx);
                 Ok(())
             }
             Members::Share(_) => Err(Error::NonEmptyGroup),
@@ -183,43 +200,45 @@ impl Group {
         }
     }
 
-    pub(super) fn share(&mut self, beat: &ShareHeartbeat, cx: &mut Cx<'_>) -> Result<Beat> {
-        if beat.epoch == 0 {
+    /// Handles ShareGroupHeartbeat. A joining member turns a vacant group into a share group.
+    pub(super) fn share/*>share_heartbeat*/(&mut self, request: &ShareHeartbeat, cx: &mut Cx<'_>) -> Result<Beat> {
+        if request.epoch == 0 {
             self.become_share(cx);
         }
         match &mut self.members {
-            Members::Share(share) => share.heartbeat(beat, cx),
+            Members::Share(share) => share.heartbeat(request, cx),
             _ => Err(Error::GroupNotFound),
         }
     }
 
-    /// A group of another protocol that nobody is left of goes on with its offsets.
-    pub(super) fn streams(
+    /// Handles StreamsGroupHeartbeat. A joining member turns an empty group of another type into a
+    /// Streams group, which keeps the offsets.
+    pub(super) fn streams/*>streams_heartbeat*/(
         &mut self,
-        beat: &StreamsHeartbeat,
+        request: &StreamsHeartbeat,
         cx: &mut Cx<'_>,
     ) -> Result<StreamsBeat> {
-        let abandoned = match &self.members {
+        let is_convertible = match &self.members {
             Members::Classic(classic) => classic.is_vacant(),
             Members::Consumer(consumer) => consumer.is_empty(),
             Members::Share(_) => self.is_vacant(),
             Members::Streams(_) => false,
         };
-        if abandoned && beat.epoch == 0 {
+        if is_convertible && request.epoch == 0 {
             let streams = Streams::new(&self.id);
-            streams.judge(beat, cx)?;
+            streams.judge(request, cx)?;
             self.bury_members(cx);
             self.members = Members::Streams(streams);
         }
         match &mut self.members {
-            Members::Streams(streams) => streams.heartbeat(beat, cx),
-            _ if beat.epoch != 0 => Err(Error::UnknownMember),
+            Members::Streams(streams) => streams.heartbeat(request, cx),
+            _ if request.epoch != 0 => Err(Error::UnknownMember),
             _ => Err(Error::GroupNotFound),
         }
     }
 
-    /// The last member of KIP-848 is gone, and others are there: they go on as a classic group.
-    fn downgrade(&mut self, cx: &mut Cx<'_>) {
+    /// Converts a consumer group back to a classic group, if only classic members remain.
+    fn downgrade/*>downgrade_if_all_classic*/(&mut self, cx: &mut Cx<'_>) {
         let Members::Consumer(consumer) = &mut self.members else {
             return;
         };
@@ -233,22 +252,24 @@ impl Group {
         self.members = Members::Classic(classic);
     }
 
+    /// Checks whether the sender may commit these offsets, by the rules of the group's protocol.
     pub(super) fn check_commit(
         &mut self,
         commit: &Commit,
-        transactional: bool,
+        is_transactional: bool,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
         let membership = &commit.membership;
         match &mut self.members {
-            Members::Classic(classic) => classic.check_commit(membership, transactional, cx),
-            Members::Consumer(consumer) => consumer.check_commit(commit, transactional),
+            Members::Classic(classic) => classic.check_commit(membership, is_transactional, cx),
+            Members::Consumer(consumer) => consumer.check_commit(commit, is_transactional),
             Members::Share(_) => Err(Error::GroupNotFound),
-            Members::Streams(streams) => streams.check_commit(commit, transactional),
+            Members::Streams(streams) => streams.check_commit(commit, is_transactional),
         }
     }
 
-    /// Whether a member may see offsets; a classic one is not asked for its generation.
+    /// Checks the member and epoch of an OffsetFetch request, if it has any. Only consumer and
+    /// Streams groups validate them.
     pub(super) fn check_fetch(&self, membership: Option<&Membership>) -> Result<()> {
         match (&self.members, membership) {
             (Members::Consumer(consumer), Some(membership)) => consumer.check(membership),
@@ -257,6 +278,7 @@ impl Group {
         }
     }
 
+    /// Returns whether the group has no members. It may still have offsets.
     pub(super) fn is_empty(&self) -> bool {
         match &self.members {
             Members::Classic(classic) => classic.state() == State::Empty,
@@ -266,30 +288,34 @@ impl Group {
         }
     }
 
-    /// There is nothing that anybody could come back to.
+    /// Returns whether the group has no members, offsets or share state, so that it can be deleted
+    /// or change its type.
     pub(super) fn is_vacant(&self) -> bool {
         let vacant = match &self.members {
             Members::Classic(classic) => classic.is_vacant(),
             Members::Consumer(consumer) => consumer.is_empty(),
-            // Its places in partitions are kept as long as nobody deletes it.
+            // A share group keeps its state in partitions until it is explicitly deleted.
             Members::Share(share) => share.members.is_empty() && share.begun.is_empty(),
             Members::Streams(streams) => streams.is_empty(),
         };
         vacant && self.offsets.is_empty()
     }
 
-    /// It is vacant, and no record speaks of it.
-    pub(super) fn is_forgotten(&self) -> bool {
-        let stored = match &self.members {
+    /// Returns whether the group is vacant and has no record in the log, so that it can be dropped
+    /// without tombstones.
+    pub(super) fn is_forgotten/*>is_disposable*/(&self) -> bool {
+        let was_stored = match &self.members {
             Members::Classic(classic) => classic.was_stored(),
             Members::Consumer(consumer) => consumer.was_stored(),
             Members::Share(share) => share.epoch > 0,
             Members::Streams(streams) => streams.was_stored(),
         };
-        self.is_vacant() && !stored
+        self.is_vacant() && !was_stored
     }
 
-    pub(super) fn subscribes(&self, topic: &str) -> bool {
+    /// Returns whether a member subscribes to the topic. Always false for share groups, and for
+    /// classic groups that are not consumers.
+    pub(super) fn subscribes/*>is_subscribed_to*/(&self, topic: &str) -> bool {
         match &self.members {
             Members::Classic(classic) => classic.is_consumers() && classic.subscribes(topic),
             Members::Consumer(consumer) => consumer.subscribes(topic),
@@ -298,6 +324,7 @@ impl Group {
         }
     }
 
+    /// Handles the group's expired deadlines, and schedules the next tick.
     pub(super) fn tick(&mut self, cx: &mut Cx<'_>) {
         match &mut self.members {
             Members::Classic(classic) => classic.tick(cx),
@@ -310,13 +337,14 @@ impl Group {
         }
     }
 
+    /// Restarts the group's sessions and deadlines, after a load or a stall.
     pub(super) fn resume(&mut self, cx: &mut Cx<'_>) {
         match &mut self.members {
             Members::Classic(classic) => classic.resume(cx),
             Members::Consumer(consumer) => {
                 consumer.resume(cx);
                 if !consumer.was_stored() && consumer.is_empty() {
-                    // There was no more than remains of members.
+                    // The log had only leftover records of members, and none of the group itself.
                     self.members = Members::Classic(Classic::new(&self.id, cx.wall()));
                 }
             }
@@ -330,7 +358,8 @@ impl Group {
         }
     }
 
-    pub(super) fn note_topics(&mut self) {
+    /// Records that topics have changed, so that the target assignment is checked again.
+    pub(super) fn note_topics/*>mark_topics_changed*/(&mut self) {
         match &mut self.members {
             Members::Classic(_) => {}
             Members::Consumer(consumer) => consumer.note_topics(),
@@ -339,15 +368,16 @@ impl Group {
         }
     }
 
-    /// Removes the offsets that have outlived their use (KIP-211).
-    pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
+    /// Removes the offsets whose retention has passed (KIP-211).
+    pub(super) fn expire/*>expire_offsets*/(&mut self, cx: &mut Cx<'_>) {
         self.offsets
             .renew_mirrored(&self.id, cx.at, &mut cx.records);
         let retention = cx.settings().offsets_retention;
-        let permitted = cx.at.permitted;
+        let expiry_clock = cx.at.permitted;
         let members = &self.members;
-        let gone = |topic: &str, offset: &Offset| {
-            // A group that has members uses its offsets, but for topics that it reads no more.
+        let is_expired = |topic: &str, offset: &Offset| {
+            // Offsets of subscribed topics never expire. Others age from their commit, or from when
+            // the group became empty if that is later.
             let since = match members {
                 Members::Classic(classic) => match classic.state() {
                     _ if classic.protocol_type.is_empty() => offset.time,
@@ -369,18 +399,19 @@ impl Group {
                 },
                 Members::Share(_) => offset.time,
             };
-            has_expired(offset, since, retention, permitted)
+            has_expired(offset, since, retention, expiry_clock)
         };
-        self.offsets.expire(&self.id, gone, &mut cx.records);
+        self.offsets.expire(&self.id, is_expired, &mut cx.records);
     }
 
-    /// The records that say that the group is gone, offsets and all.
-    pub(super) fn bury(&mut self, cx: &mut Cx<'_>) {
+    /// Writes the tombstones that delete the group and all its offsets.
+    pub(super) fn bury/*>write_tombstones*/(&mut self, cx: &mut Cx<'_>) {
         self.offsets.prune(&self.id, |_, _| true, &mut cx.records);
         self.bury_members(cx);
     }
 
-    fn bury_members(&mut self, cx: &mut Cx<'_>) {
+    /// Writes the tombstones for the group's metadata and members, but keeps its offsets.
+    fn bury_members/*>write_membership_tombstones*/(&mut self, cx: &mut Cx<'_>) {
         match &mut self.members {
             Members::Classic(classic) if classic.was_stored() => {
                 cx.store(records::no_classic_group(&self.id));
@@ -392,7 +423,8 @@ impl Group {
         }
     }
 
-    /// Takes a record of KIP-848 that is about this group.
+    /// Replays a consumer group record (KIP-848). Any record but a tombstone makes this a consumer
+    /// group.
     pub(super) fn replay_consumer(
         &mut self,
         key: &OffsetsKey<'_>,
@@ -400,14 +432,14 @@ impl Group {
         wall: TimestampMs,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let value = record.value;
-        let ends = matches!(key, OffsetsKey::ConsumerGroupMetadata(_)) && value.is_none();
+        let deletes_group = matches!(key, OffsetsKey::ConsumerGroupMetadata(_)) && value.is_none();
         match &mut self.members {
-            Members::Consumer(_) if ends => {
+            Members::Consumer(_) if deletes_group => {
                 self.members = Members::Classic(Classic::new(&self.id, wall));
                 Ok(())
             }
             Members::Consumer(consumer) => consumer.replay(key, record),
-            // What is gone was not of this group.
+            // The tombstone belongs to an earlier group of this id.
             _ if value.is_none() => Ok(()),
             _ => {
                 let mut consumer = Consumer::new(&self.id);
@@ -418,23 +450,24 @@ impl Group {
         }
     }
 
-    pub(super) fn reply_to_describe(&self) -> Result<Reply> {
+    /// Returns the DescribeGroups reply, or `GroupNotFound` if this is not a classic group.
+    pub(super) fn reply_to_describe/*>describe_classic*/(&self) -> Result<Reply> {
         match &self.members {
             Members::Classic(classic) => Ok(Reply::Described(classic.describe())),
             _ => Err(Error::GroupNotFound),
         }
     }
 
-    /// Takes a record of share groups that is about this group.
+    /// Replays a share group record. Any record but a tombstone makes this a share group.
     pub(super) fn replay_share(
         &mut self,
         key: &OffsetsKey<'_>,
         value: Option<&[u8]>,
         wall: TimestampMs,
     ) -> std::result::Result<(), corelog_wire::Error> {
-        let ends = matches!(key, OffsetsKey::ShareGroupMetadata(_)) && value.is_none();
+        let deletes_group = matches!(key, OffsetsKey::ShareGroupMetadata(_)) && value.is_none();
         match &mut self.members {
-            Members::Share(_) if ends => {
+            Members::Share(_) if deletes_group => {
                 self.members = Members::Classic(Classic::new(&self.id, wall));
                 Ok(())
             }
@@ -449,21 +482,21 @@ impl Group {
         }
     }
 
-    /// Takes a record of Kafka Streams that is about this group.
+    /// Replays a Streams group record. Any record but a tombstone makes this a Streams group.
     pub(super) fn replay_streams(
         &mut self,
         key: &OffsetsKey<'_>,
         record: &Replayed<'_>,
         wall: TimestampMs,
     ) -> std::result::Result<(), corelog_wire::Error> {
-        let gone = record.value.is_none();
+        let is_tombstone = record.value.is_none();
         match &mut self.members {
-            Members::Streams(_) if gone && matches!(key, OffsetsKey::StreamsGroupMetadata(_)) => {
+            Members::Streams(_) if is_tombstone && matches!(key, OffsetsKey::StreamsGroupMetadata(_)) => {
                 self.members = Members::Classic(Classic::new(&self.id, wall));
                 Ok(())
             }
             Members::Streams(streams) => streams.replay(key, record),
-            _ if gone => Ok(()),
+            _ if is_tombstone => Ok(()),
             _ => {
                 let mut streams = Streams::new(&self.id);
                 let replayed = streams.replay(key, record);

@@ -1,4 +1,4 @@
-//! Held heartbeats: what ends them, and what they leave unchanged.
+//! Tests of held heartbeats: the events that end them, and the state that they leave unchanged.
 
 use std::time::Duration;
 
@@ -8,143 +8,145 @@ use super::*;
 use crate::{Error, Event, Token};
 
 impl Client848 {
-    fn ask_held(&self, bench: &mut Bench) -> Token {
-        bench.ask(Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
+    /// Sends a heartbeat whose response the coordinator may hold for 30 s.
+    fn ask_held/*>send_holdable*/(&self, harness: &mut Bench) -> Token {
+        harness.ask(Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
             hold_max: Duration::from_secs(30),
             ..self.request()
         })))
     }
 
+    /// Sends a heartbeat, and asserts that its response is held.
     #[track_caller]
-    fn hold(&self, bench: &mut Bench) -> Token {
-        let token = self.ask_held(bench);
-        assert_eq!(bench.answer(token), None);
+    fn hold/*>send_and_expect_held*/(&self, harness: &mut Bench) -> Token {
+        let token = self.ask_held(harness);
+        assert_eq!(harness.answer(token), None);
         token
     }
 
-    /// Takes an answer. Gives the epoch and the number of partitions.
+    /// Applies the response to `token`, and returns the client's epoch and number of partitions.
     #[track_caller]
-    fn hear(&mut self, bench: &mut Bench, token: Token) -> (i32, usize) {
-        match bench.answer(token) {
-            Some(Ok(Reply::Beat(told))) => self.take(told),
+    fn hear/*>receive*/(&mut self, harness: &mut Bench, token: Token) -> (i32, usize) {
+        match harness.answer(token) {
+            Some(Ok(Reply::Beat(response))) => self.take(response),
             other => panic!("{other:?}"),
         }
         (self.epoch, self.owned.len())
     }
 }
 
-/// A static member with all six partitions.
-fn alone() -> (Bench, Client848) {
-    let mut bench = Bench::new();
+/// Forms a group with one static member, which owns all six partitions.
+fn alone/*>group_of_one*/() -> (Bench, Client848) {
+    let mut harness = Bench::new();
     let mut a = Client848::new("a");
-    bench.topic("t", 6);
+    harness.topic("t", 6);
     a.instance = Some("i".to_owned());
-    let token = a.ask_held(&mut bench);
-    assert_eq!(a.hear(&mut bench, token), (1, 6));
-    (bench, a)
+    let token = a.ask_held(&mut harness);
+    assert_eq!(a.hear(&mut harness, token), (1, 6));
+    (harness, a)
 }
 
-/// A second member gets its half without any time passing.
-fn pair() -> (Bench, Client848, Client848) {
-    let (mut bench, mut a) = alone();
+/// Forms a group with two members. The second receives its half without any time passing.
+fn pair/*>group_of_two*/() -> (Bench, Client848, Client848) {
+    let (mut harness, mut a) = alone();
     let mut b = Client848::new("b");
-    let token = a.hold(&mut bench);
-    b.beat(&mut bench).unwrap();
-    assert_eq!(a.hear(&mut bench, token), (1, 3));
-    let token = b.hold(&mut bench);
-    let committed = bench.log.len();
-    a.beat(&mut bench).unwrap();
-    assert_eq!(bench.answer_within(token, committed), None);
-    assert_eq!(b.hear(&mut bench, token), (2, 3));
-    (bench, a, b)
+    let token = a.hold(&mut harness);
+    b.beat(&mut harness).unwrap();
+    assert_eq!(a.hear(&mut harness, token), (1, 3));
+    let token = b.hold(&mut harness);
+    let committed = harness.log.len();
+    a.beat(&mut harness).unwrap();
+    assert_eq!(harness.answer_within(token, committed), None);
+    assert_eq!(b.hear(&mut harness, token), (2, 3));
+    (harness, a, b)
 }
 
 #[test]
 fn a_leave_is_pushed_and_a_commit_that_crosses_the_push_counts() {
-    let (mut bench, mut a, mut b) = pair();
-    let token = a.hold(&mut bench);
+    let (mut harness, mut a, mut b) = pair();
+    let token = a.hold(&mut harness);
     b.epoch = -1;
-    b.beat(&mut bench).unwrap();
+    b.beat(&mut harness).unwrap();
     for (owner, expected) in [(&a, None), (&b, Some(Error::StaleMemberEpoch))] {
         let mut commit = commit("g", membership(a.epoch, "a"), "t", 1);
         let topic = &mut commit.topics[0];
         (topic.id, topic.partitions[0].partition) = *owner.owned.first().unwrap();
-        assert_eq!(bench.tell(Request::Commit(commit.clone())).err(), expected);
+        assert_eq!(harness.tell(Request::Commit(commit.clone())).err(), expected);
         let producer = producer(1);
         let staged = Request::TransactionalCommit(TransactionalCommit { producer, commit });
-        assert_eq!(bench.tell(staged).err(), expected);
+        assert_eq!(harness.tell(staged).err(), expected);
     }
-    assert_eq!(a.hear(&mut bench, token), (3, 6));
+    assert_eq!(a.hear(&mut harness, token), (3, 6));
 }
 
 #[test]
 fn an_expiry_is_pushed_and_a_push_prolongs_no_session() {
-    let (mut bench, mut a, _silent) = pair();
-    bench.pass_ms(42_000);
-    let token = a.hold(&mut bench);
-    bench.pass_ms(3_000);
-    assert_eq!(a.hear(&mut bench, token), (3, 6));
-    bench.pass_ms(41_999);
-    assert_eq!(describe(&mut bench).members.len(), 1);
-    bench.pass_ms(1);
-    assert_eq!(describe(&mut bench).state, "Empty");
+    let (mut harness, mut a, _silent) = pair();
+    harness.pass_ms(42_000);
+    let token = a.hold(&mut harness);
+    harness.pass_ms(3_000);
+    assert_eq!(a.hear(&mut harness, token), (3, 6));
+    harness.pass_ms(41_999);
+    assert_eq!(describe(&mut harness).members.len(), 1);
+    harness.pass_ms(1);
+    assert_eq!(describe(&mut harness).state, "Empty");
 }
 
 #[test]
 fn pushed_partitions_stay_with_their_member_until_it_releases_them() {
-    let (mut bench, mut a, mut b) = pair();
-    a.hold(&mut bench);
+    let (mut harness, mut a, mut b) = pair();
+    a.hold(&mut harness);
     b.epoch = -1;
-    b.beat(&mut bench).unwrap();
+    b.beat(&mut harness).unwrap();
     let mut c = Client848::new("c");
-    c.beat(&mut bench).unwrap();
+    c.beat(&mut harness).unwrap();
     assert!(c.owned.is_empty());
-    let token = c.hold(&mut bench);
+    let token = c.hold(&mut harness);
     // The push is lost, so the member is one epoch behind.
-    a.beat(&mut bench).unwrap();
-    a.beat(&mut bench).unwrap();
-    assert_eq!(c.hear(&mut bench, token), (4, 3));
+    a.beat(&mut harness).unwrap();
+    a.beat(&mut harness).unwrap();
+    assert_eq!(c.hear(&mut harness, token), (4, 3));
     assert!(a.owned.is_disjoint(&c.owned));
 }
 
 #[test]
 fn new_partitions_and_classic_members_are_pushed_and_other_topics_are_not() {
-    let (mut bench, mut a) = alone();
-    let token = a.hold(&mut bench);
-    bench.topic("other", 1);
-    bench.event(Event::TopicsChanged);
-    assert_eq!(bench.answer(token), None);
-    bench.topics.0.get_mut("t").unwrap().1 = 8;
-    bench.event(Event::TopicsChanged);
-    assert_eq!(a.hear(&mut bench, token), (2, 8));
-    let token = a.hold(&mut bench);
-    bench.tell(Request::Join(classic_join("", &[]))).unwrap();
-    assert_eq!(a.hear(&mut bench, token), (2, 4));
+    let (mut harness, mut a) = alone();
+    let token = a.hold(&mut harness);
+    harness.topic("other", 1);
+    harness.event(Event::TopicsChanged);
+    assert_eq!(harness.answer(token), None);
+    harness.topics.0.get_mut("t").unwrap().1 = 8;
+    harness.event(Event::TopicsChanged);
+    assert_eq!(a.hear(&mut harness, token), (2, 8));
+    let token = a.hold(&mut harness);
+    harness.tell(Request::Join(classic_join("", &[]))).unwrap();
+    assert_eq!(a.hear(&mut harness, token), (2, 4));
 }
 
 #[test]
-fn a_hold_without_news_ends_in_time_and_stores_nothing() {
+fn a_hold_without_news_ends_in_time_and_stores_nothing/*>a_hold_without_a_change_ends_in_time_and_stores_nothing*/() {
     for (interval_s, held_ms) in [(5, 5_000), (35, 5_000), (25, 10_000)] {
-        let (mut bench, mut a) = alone();
-        bench.settings.groups.consumer_heartbeat = Duration::from_secs(interval_s);
-        let stored = bench.log.len();
-        let replaced = a.hold(&mut bench);
-        bench.pass_ms(1_000);
-        let token = a.hold(&mut bench);
-        assert_eq!(a.hear(&mut bench, replaced), (1, 6));
-        bench.pass_ms(held_ms - 1);
-        assert_eq!(bench.answer(token), None);
-        bench.pass_ms(1);
-        assert_eq!(a.hear(&mut bench, token), (1, 6));
-        let token = a.hold(&mut bench);
-        bench.stand_still();
-        assert_eq!(a.hear(&mut bench, token), (1, 6));
-        assert_eq!(bench.log.len(), stored);
+        let (mut harness, mut a) = alone();
+        harness.settings.groups.consumer_heartbeat = Duration::from_secs(interval_s);
+        let stored = harness.log.len();
+        let replaced = a.hold(&mut harness);
+        harness.pass_ms(1_000);
+        let token = a.hold(&mut harness);
+        assert_eq!(a.hear(&mut harness, replaced), (1, 6));
+        harness.pass_ms(held_ms - 1);
+        assert_eq!(harness.answer(token), None);
+        harness.pass_ms(1);
+        assert_eq!(a.hear(&mut harness, token), (1, 6));
+        let token = a.hold(&mut harness);
+        harness.stand_still();
+        assert_eq!(a.hear(&mut harness, token), (1, 6));
+        assert_eq!(harness.log.len(), stored);
     }
 }
 
 #[test]
-fn a_member_that_is_removed_or_replaced_hears_it_at_once() {
+fn a_member_that_is_removed_or_replaced_hears_it_at_once/*>a_member_that_is_removed_or_replaced_is_notified_at_once*/() {
     let leave = Leave {
         group: "g".to_owned(),
         members: vec![Leaver {
@@ -164,9 +166,9 @@ fn a_member_that_is_removed_or_replaced_hears_it_at_once() {
             Error::FencedMemberEpoch,
         ),
     ] {
-        let (mut bench, a) = alone();
-        let token = a.hold(&mut bench);
-        bench.tell(request).unwrap();
-        assert_eq!(bench.answer(token), Some(Err(error)));
+        let (mut harness, a) = alone();
+        let token = a.hold(&mut harness);
+        harness.tell(request).unwrap();
+        assert_eq!(harness.answer(token), Some(Err(error)));
     }
 }

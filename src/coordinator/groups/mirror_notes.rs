@@ -1,7 +1,7 @@
 //! The mirror's notes on offsets, per group and partition.
 //!
-//! They describe a group in the other cluster too, so they outlive the group's deletion here: the
-//! mirror needs them to repeat that deletion there.
+//! The notes also describe the group in the other cluster. So they outlive the group's local
+//! deletion, which the mirror must repeat in that cluster.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -13,47 +13,52 @@ use super::NoteChange;
 use super::records::made;
 use crate::{At, Stored};
 
-/// The most groups with notes in one coordinator.
+/// The maximum number of groups with notes in one coordinator.
 const GROUPS_MAX: usize = 200_000;
-/// The number of groups that one call of `expire_some` examines.
-const EXPIRY_GROUPS: usize = 100;
+/// The number of groups that one call of [`MirrorNotes::expire_some`] examines.
+const EXPIRY_GROUPS/*>EXPIRY_GROUPS_PER_STEP*/: usize = 100;
 
+/// The opaque notes that the mirror stores about the offsets of one coordinator's groups.
 #[derive(Default)]
 pub(super) struct MirrorNotes {
     groups: BTreeMap<String, GroupNotes>,
-    /// The last group that `expire_some` has examined.
+    /// The last group that [`MirrorNotes::expire_some`] has examined.
     expired_through: Option<String>,
 }
 
+/// The mirror's notes for one group, by topic and partition.
 #[derive(Default)]
 struct GroupNotes {
     notes: BTreeMap<(TopicId, i32), Vec<u8>>,
-    /// Since when some notes lack their group or topic. A new coordinator counts again.
+    /// The time since which the group, or the topic of some note, no longer exists. It is not
+    /// stored, so it restarts with each coordinator.
     orphaned_since: Option<Monotonic>,
 }
 
 impl MirrorNotes {
-    pub(super) fn of(&self, group: &str) -> impl Iterator<Item = (&(TopicId, i32), &Vec<u8>)> {
+    /// Returns a group's notes with their partitions.
+    pub(super) fn of/*>for_group*/(&self, group: &str) -> impl Iterator<Item = (&(TopicId, i32), &Vec<u8>)> {
         self.groups
             .get(group)
             .into_iter()
-            .flat_map(|found| &found.notes)
+            .flat_map(|group_notes| &group_notes.notes)
     }
 
-    /// Applies a change and returns its record. None if the note is not the expected one, or if too
-    /// many groups have notes.
-    pub(super) fn change(&mut self, group: &str, change: &NoteChange) -> Option<Stored> {
+    /// Applies a change, and returns its record. Returns None if the current note is not the
+    /// expected one, or if too many groups have notes.
+    pub(super) fn change/*>compare_and_set*/(&mut self, group: &str, change: &NoteChange) -> Option<Stored> {
         let partition = (change.topic, change.partition);
-        let found = self.groups.get(group);
-        let is_full = found.is_none() && self.groups.len() >= GROUPS_MAX;
-        let present = found.and_then(|found| found.notes.get(&partition));
-        if is_full || present.map_or(&[][..], Vec::as_slice) != change.expected {
+        let group_notes = self.groups.get(group);
+        let is_full = group_notes.is_none() && self.groups.len() >= GROUPS_MAX;
+        let current = group_notes.and_then(|group_notes| group_notes.notes.get(&partition));
+        if is_full || current.map_or(&[][..], Vec::as_slice) != change.expected {
             return None;
         }
         self.set(group, partition, &change.note);
-        Some(record(group, partition, &change.note))
+        Some(record(group, change.topic, change.partition, &change.note))
     }
 
+    /// Applies a note's record or tombstone from the log.
     pub(super) fn replay(
         &mut self,
         key: &MirrorNoteKey<'_>,
@@ -68,53 +73,54 @@ impl MirrorNotes {
         Ok(())
     }
 
-    /// The records of all notes.
-    pub(super) fn retell(&self) -> impl Iterator<Item = Stored> {
-        self.groups.iter().flat_map(|(group, found)| {
-            found
+    /// Returns one record per note.
+    pub(super) fn retell/*>to_records*/(&self) -> impl Iterator<Item = Stored> {
+        self.groups.iter().flat_map(|(group, group_notes)| {
+            group_notes
                 .notes
                 .iter()
-                .map(move |(partition, note)| record(group, *partition, note))
+                .map(move |((topic, partition), note)| record(group, *topic, *partition, note))
         })
     }
 
-    /// Removes notes whose group or topic has been gone for the retention of offsets, and returns
-    /// the tombstones. The next call goes on with the next groups.
-    pub(super) fn expire_some(
+    /// Removes the notes whose group or topic has been gone for the offset retention, and returns
+    /// their tombstones. Each call continues with the next groups.
+    pub(super) fn expire_some/*>expire_next_groups*/(
         &mut self,
-        at: &At<'_>,
+        env: &At<'_>,
         has_group: impl Fn(&str) -> bool,
     ) -> Vec<Stored> {
         let from = self.expired_through.take().map_or(Unbounded, Excluded);
-        let some = self
+        let batch = self
             .groups
             .range_mut::<String, _>((from, Unbounded))
             .take(EXPIRY_GROUPS);
         let mut expired = Vec::new();
-        for (index, (group, found)) in some.enumerate() {
+        for (index, (group, group_notes)) in batch.enumerate() {
             if index + 1 == EXPIRY_GROUPS {
                 self.expired_through = Some(group.clone());
             }
-            let is_gone = !has_group(group);
-            let partitions = found.notes.keys();
+            let is_group_deleted = !has_group(group);
+            let partitions = group_notes.notes.keys();
             let mut orphans = partitions
-                .filter(|(topic, _)| is_gone || at.topics.with_id(*topic).is_none())
+                .filter(|(topic, _)| is_group_deleted || env.topics.with_id(*topic).is_none())
                 .peekable();
-            let since = found.orphaned_since.unwrap_or(at.now);
-            found.orphaned_since = orphans.peek().map(|_| since);
-            if at.now.since(since) >= at.settings.groups.offsets_retention {
+            let since = group_notes.orphaned_since.unwrap_or(env.now);
+            group_notes.orphaned_since = orphans.peek().map(|_| since);
+            if env.now.since(since) >= env.settings.groups.offsets_retention {
                 expired.extend(orphans.map(|partition| (group.clone(), *partition)));
-                found.orphaned_since = None;
+                group_notes.orphaned_since = None;
             }
         }
         let mut tombstones = Vec::new();
-        for (group, partition) in expired {
-            self.set(&group, partition, &[]);
-            tombstones.push(record(&group, partition, &[]));
+        for (group, (topic, partition)) in expired {
+            self.set(&group, (topic, partition), &[]);
+            tombstones.push(record(&group, topic, partition, &[]));
         }
         tombstones
     }
 
+    /// Stores a note in memory. An empty note deletes the current one.
     fn set(&mut self, group: &str, partition: (TopicId, i32), note: &[u8]) {
         let notes = &mut self.groups.entry(group.to_owned()).or_default().notes;
         if note.is_empty() {
@@ -128,7 +134,8 @@ impl MirrorNotes {
     }
 }
 
-fn record(group: &str, (topic_id, partition): (TopicId, i32), note: &[u8]) -> Stored {
+/// Returns the record of a note, or a tombstone if the note is empty.
+fn record/*>note_record*/(group: &str, topic_id: TopicId, partition: i32, note: &[u8]) -> Stored {
     let key = MirrorNoteKey {
         group,
         topic_id,

@@ -1,4 +1,4 @@
-//! The authors of offsets, and the mirror's conditional writes.
+//! Tests of the authors of offsets, and of the mirror's conditional writes.
 
 use corelog_base::{Offset, Role, TopicId};
 use corelog_wire::kafka::OffsetAuthor;
@@ -7,19 +7,20 @@ use super::testing::*;
 use super::*;
 use crate::{Event, Marker};
 
-/// The group `g`, and the topic `t` as a mirror.
-struct Standby {
-    bench: Bench,
+/// A coordinator with the group `g`, in a cluster where the topic `t` is a mirror.
+struct Standby/*>StandbyFixture*/ {
+    bench/*>harness*/: Bench,
     topic: TopicId,
+    /// The revision of the topic's role that the mirror's writes state.
     revision: u32,
 }
 
 impl Standby {
     fn new() -> Self {
-        let mut bench = Bench::new();
-        let topic = bench.topic("t", 1);
+        let mut harness = Bench::new();
+        let topic = harness.topic("t", 1);
         let mut standby = Self {
-            bench,
+            bench: harness,
             topic,
             revision: 0,
         };
@@ -27,7 +28,8 @@ impl Standby {
         standby
     }
 
-    fn enter(&mut self, role: Role) {
+    /// Gives the topic a role, with a new generation and revision.
+    fn enter/*>set_role*/(&mut self, role: Role) {
         self.revision += 1;
         self.bench.topics.1 = Some(TopicRole {
             role,
@@ -36,18 +38,19 @@ impl Standby {
         });
     }
 
-    fn commit_of(&self, offset: i64) -> Commit {
+    fn commit_of/*>commit_request*/(&self, offset: i64) -> Commit {
         let mut commit = commit("g", outside(), "t", offset);
         commit.topics[0].id = self.topic;
         commit
     }
 
-    fn commit(&mut self, offset: i64) {
+    fn commit/*>commit_as_client*/(&mut self, offset: i64) {
         self.bench
             .tell(Request::Commit(self.commit_of(offset)))
             .unwrap();
     }
 
+    /// Sends a mirror write, and returns whether all its changes were applied.
     fn write(&mut self, offsets: Vec<OffsetChange>, notes: Vec<NoteChange>) -> bool {
         let write = MirrorWrite {
             group: "g".to_owned(),
@@ -58,8 +61,8 @@ impl Standby {
             == Reply::MirrorWritten { skipped_count: 0 }
     }
 
-    /// Returns whether the change was applied.
-    fn mirror(&mut self, expected: Option<i64>, offset: Option<i64>) -> bool {
+    /// Changes the offset as the mirror if it equals `expected`, and returns whether it did.
+    fn mirror/*>mirror_offset*/(&mut self, expected: Option<i64>, offset: Option<i64>) -> bool {
         let change = OffsetChange {
             topic: self.topic,
             partition: 0,
@@ -71,7 +74,8 @@ impl Standby {
         self.write(vec![change], Vec::new())
     }
 
-    fn note(&mut self, expected: &str, note: &str) -> bool {
+    /// Changes the note if it equals `expected`, and returns whether it did.
+    fn note/*>write_note*/(&mut self, expected: &str, note: &str) -> bool {
         let change = NoteChange {
             topic: self.topic,
             partition: 0,
@@ -81,9 +85,10 @@ impl Standby {
         self.write(Vec::new(), vec![change])
     }
 
-    /// Also checks that the log and a rewrite of the state give the same view.
+    /// Returns the mirror's view of the group. Also asserts that the log and a snapshot of the
+    /// state restore the same view.
     fn view(&mut self) -> MirrorView {
-        let read = |bench: &mut Bench| match bench.tell(Request::MirrorRead("g".to_owned())) {
+        let read = |harness: &mut Bench| match harness.tell(Request::MirrorRead("g".to_owned())) {
             Ok(Reply::MirrorView(view)) => view,
             other => panic!("{other:?}"),
         };
@@ -94,11 +99,12 @@ impl Standby {
         view
     }
 
-    fn held(&mut self) -> Option<(i64, OffsetAuthor)> {
+    /// Returns the committed offset with its author.
+    fn held/*>stored_offset*/(&mut self) -> Option<(i64, OffsetAuthor)> {
         self.view()
             .offsets
             .pop()
-            .map(|found| (found.offset.0, found.author))
+            .map(|stored| (stored.offset.0, stored.author))
     }
 }
 

@@ -1,9 +1,11 @@
-//! Groups of one partition of `__consumer_offsets`: members, generations, and committed offsets.
+//! The group coordinator for one partition of `__consumer_offsets`: members, generations, and
+//! committed offsets.
 //!
-//! [`Groups`] holds every group of its partition. A group is classic (members agree on opaque
-//! protocols, one of them assigns), or the coordinator assigns: partitions to consumers (KIP-848) and to
-//! members of share groups, tasks to those of Kafka Streams. Beside its members it has offsets. What must outlive this broker is stored as Kafka stores it, so that tools which
-//! read the topic work.
+//! [`Groups`] holds every group of its partition. In a classic group, the members agree on an
+//! opaque protocol, and one of them assigns. In the other types the coordinator assigns: partitions
+//! in consumer groups (KIP-848) and share groups, and tasks in Streams groups.
+//!
+//! Durable state is stored in Kafka's record formats, so that tools which read the topic work.
 
 mod classic;
 mod consumer;
@@ -16,11 +18,11 @@ mod offsets;
 mod progress;
 mod records;
 mod replay;
-mod retell;
+mod retell/*>snapshot*/;
 mod share;
 mod share_records;
 mod share_requests;
-mod standing;
+mod standing/*>reconciliation*/;
 mod state;
 mod streams;
 
@@ -39,7 +41,7 @@ mod mirror_test;
 #[cfg(test)]
 mod offsets_test;
 #[cfg(test)]
-mod portrait;
+mod portrait/*>state_dump*/;
 #[cfg(test)]
 mod random_test;
 #[cfg(test)]
@@ -47,7 +49,7 @@ mod replay_test;
 #[cfg(test)]
 mod share_test;
 #[cfg(test)]
-mod standstill_test;
+mod standstill_test/*>stall_test*/;
 #[cfg(test)]
 mod streams_test;
 #[cfg(test)]

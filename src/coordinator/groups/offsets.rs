@@ -1,4 +1,4 @@
-//! The offsets of one group.
+//! The committed offsets of one group, and those pending in open transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -11,73 +11,83 @@ use super::records;
 use super::{Commit, Committed, Fetch, FetchedTopic};
 use crate::{At, Error, Marker, Producer, Result, Stored};
 
-/// A committed offset with what is kept beside it.
+/// A committed offset, with the details that decide its expiry, precedence and author.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Offset {
+pub(super) struct Offset/*>StoredOffset*/ {
     pub(super) committed: Committed,
-    /// When it was committed.
-    pub(super) time: TimestampMs,
-    /// When it goes whatever its group does; -1 if it lives as long as its group.
-    pub(super) expires: TimestampMs,
-    /// Zero if it is not known.
-    pub(super) topic: TopicId,
-    /// Its place in the partition's order: a transaction decides over older offsets only.
-    pub(super) place: u64,
-    /// None if it was committed below feature level 7.
-    pub(super) stamp: Option<Stamp>,
+    pub(super) time/*>commit_time*/: TimestampMs,
+    /// The explicit expiry that the commit requested, or -1 if the group's retention applies.
+    pub(super) expires/*>expire_time*/: TimestampMs,
+    /// The id of the topic at the commit, or zero if it is unknown.
+    pub(super) topic/*>topic_id*/: TopicId,
+    /// The commit's position in the order of the coordinator's log. A transaction overwrites only
+    /// offsets with a lower one.
+    pub(super) place/*>sequence*/: u64,
+    /// The origin of the commit, or None if it was made below feature level 7.
+    pub(super) stamp/*>origin*/: Option<Stamp>,
 }
 
-/// The stored origin of an offset.
+/// The committer of an offset, and the topic's mirror role at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Stamp {
+pub(super) struct Stamp/*>OffsetOrigin*/ {
     pub(super) committer: Committer,
-    /// The generation of the topic's role at the commit.
-    pub(super) generation: u32,
+    /// The generation of the topic's mirror role at the commit.
+    pub(super) generation/*>role_generation*/: u32,
 }
 
+/// The kind of party that commits an offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Committer {
+    /// A consumer, producer or tool of this cluster.
     Client,
+    /// The mirror, which copies offsets from another cluster.
     Mirror,
 }
 
 impl Offset {
-    pub(super) fn author(&self, at: &At<'_>) -> OffsetAuthor {
-        let Some((stamp, role)) = self.stamp.zip(at.topics.role(self.topic)) else {
+    /// Returns whether a client or the mirror committed the offset, or whether it predates the
+    /// topic's current role.
+    pub(super) fn author(&self, env: &At<'_>) -> OffsetAuthor {
+        let Some((origin, role)) = self.stamp.zip(env.topics.role(self.topic)) else {
             return OffsetAuthor::Unknown;
         };
-        match stamp.committer {
+        match origin.committer {
             // A failback needs to know that no client has committed since the topic was a mirror.
             Committer::Mirror if role.role == Role::Fenced => OffsetAuthor::Mirror,
-            _ if stamp.generation < role.generation => OffsetAuthor::EarlierRole,
+            _ if origin.generation < role.generation => OffsetAuthor::EarlierRole,
             Committer::Client => OffsetAuthor::Client,
             Committer::Mirror => OffsetAuthor::Mirror,
         }
     }
 
-    /// False if the offset belongs to a deleted topic of the same name.
-    pub(super) fn is_of(&self, topic: TopicId) -> bool {
+    /// Returns whether the offset is for this topic, and not for a deleted one of the same name. An
+    /// unknown topic id matches any.
+    pub(super) fn is_of/*>belongs_to*/(&self, topic: TopicId) -> bool {
         self.topic == TopicId::ZERO || self.topic == topic
     }
 }
 
-type ByTopic = BTreeMap<String, BTreeMap<i32, Offset>>;
+/// Offsets by topic name and partition.
+type ByTopic/*>OffsetsByTopic*/ = BTreeMap<String, BTreeMap<i32, Offset>>;
 
-/// A transaction whose marker is not here after so many times the longest that any may last has lost
-/// it, by damage to the log.
-const UNDECIDED_MAX: u32 = 4;
+/// The multiple of the maximum transaction timeout after which a pending offset no longer counts as
+/// open. Its marker must have been lost to corruption of the log.
+const UNDECIDED_MAX/*>LOST_MARKER_TIMEOUT_FACTOR*/: u32 = 4;
+/// The number of times that a mirrored offset's commit time is renewed per retention period.
+const RENEWALS_PER_RETENTION: u32 = 8;
 
-/// What a transaction has committed so far.
+/// The offsets that one open transaction has written for a group.
 #[derive(Clone)]
-struct Staged {
+struct Staged/*>TransactionOffsets*/ {
     epoch: ProducerEpoch,
     topics: ByTopic,
 }
 
+/// The committed offsets of one group, and those pending in open transactions.
 #[derive(Clone, Default)]
-pub(super) struct Offsets {
+pub(super) struct Offsets/*>GroupOffsets*/ {
     committed: ByTopic,
-    /// Of transactions that have not ended.
+    /// The offsets of the transactions that have not ended, by producer.
     pending: BTreeMap<ProducerId, Staged>,
 }
 
@@ -86,12 +96,13 @@ impl Offsets {
         self.committed.is_empty() && self.pending.is_empty()
     }
 
-    /// Every committed one, without its place.
+    /// Returns each committed offset as its topic and a line of text. The sequence is omitted,
+    /// since a replay renumbers it.
     #[cfg(test)]
-    pub(super) fn each(&self) -> impl Iterator<Item = (&String, String)> {
+    pub(super) fn each/*>debug_lines*/(&self) -> impl Iterator<Item = (&String, String)> {
         let topics = self.committed.iter();
-        let all = topics.flat_map(|(topic, partitions)| partitions.iter().map(move |p| (topic, p)));
-        all.map(|(topic, (partition, offset))| {
+        let offsets = topics.flat_map(|(topic, partitions)| partitions.iter().map(move |p| (topic, p)));
+        offsets.map(|(topic, (partition, offset))| {
             let Offset {
                 committed,
                 time,
@@ -100,13 +111,13 @@ impl Offsets {
                 place: _,
                 stamp,
             } = offset;
-            let said = format!("{partition} {committed:?} {time:?} {expires:?} {id:?} {stamp:?}");
-            (topic, said)
+            let line = format!("{partition} {committed:?} {time:?} {expires:?} {id:?} {stamp:?}");
+            (topic, line)
         })
     }
 
-    /// The committed ones from a partition of a topic on.
-    pub(super) fn from<'a>(
+    /// Iterates over the committed offsets in order, starting at the given topic and partition.
+    pub(super) fn from/*>committed_from*/<'a>(
         &'a self,
         topic: &'a str,
         partition: i32,
@@ -119,15 +130,19 @@ impl Offsets {
         })
     }
 
-    pub(super) fn of(&self, topic: &str, partition: i32) -> Option<&Offset> {
+    /// Returns the committed offset of a partition.
+    pub(super) fn of/*>get*/(&self, topic: &str, partition: i32) -> Option<&Offset> {
         get(&self.committed, topic, partition)
     }
 
+    /// Sets the committed offset of a partition in memory.
     pub(super) fn set(&mut self, topic: &str, partition: i32, offset: Offset) {
         let partitions = self.committed.entry(topic.to_owned()).or_default();
         partitions.insert(partition, offset);
     }
 
+    /// Adds an offset to the producer's open transaction. Pending offsets of an older epoch are
+    /// discarded.
     pub(super) fn set_pending(
         &mut self,
         producer: Producer,
@@ -135,21 +150,21 @@ impl Offsets {
         partition: i32,
         offset: Offset,
     ) {
-        let nothing = || Staged {
+        let new_transaction = || Staged {
             epoch: producer.epoch,
             topics: ByTopic::new(),
         };
-        let staged = self.pending.entry(producer.id).or_insert_with(nothing);
+        let staged = self.pending.entry(producer.id).or_insert_with(new_transaction);
         if staged.epoch < producer.epoch {
-            // The transaction before this one has ended, and its marker is lost.
-            *staged = nothing();
+            // The previous transaction has ended, and its marker was lost.
+            *staged = new_transaction();
         }
         let partitions = staged.topics.entry(topic.to_owned()).or_default();
         partitions.insert(partition, offset);
     }
 
-    /// Removes an offset, and what transactions have staged for it: a record says of both that they
-    /// are gone. False if there was none.
+    /// Removes a partition's committed and pending offsets, since one tombstone deletes both.
+    /// Returns false if there were none.
     pub(super) fn remove(&mut self, topic: &str, partition: i32) -> bool {
         let mut removed = take(&mut self.committed, topic, partition);
         self.pending.retain(|_, staged| {
@@ -159,10 +174,12 @@ impl Offsets {
         removed
     }
 
-    /// A transaction has ended. The marker's epoch is the transaction's, or the one after it; a
-    /// transaction of an older one has lost its marker, and nobody knows whether it was committed. What
-    /// it staged is dropped: its records are read twice then, where they might be skipped.
-    pub(super) fn decide(&mut self, marker: &Marker) {
+    /// Commits or discards a producer's pending offsets, as its marker specifies.
+    ///
+    /// A marker has its transaction's epoch or the next one. An older transaction has lost its
+    /// marker, so its outcome is unknown and its offsets are discarded. Records may then be read
+    /// twice, but are never skipped.
+    pub(super) fn decide/*>complete_transaction*/(&mut self, marker: &Marker) {
         let Producer { id, epoch } = marker.producer;
         let Some(staged) = self.pending.remove(&id) else {
             return;
@@ -171,20 +188,21 @@ impl Offsets {
             return;
         }
         for (topic, partitions) in staged.topics {
-            let into = self.committed.entry(topic).or_default();
+            let committed = self.committed.entry(topic).or_default();
             for (partition, offset) in partitions {
-                // What was committed outside of the transaction after it was newer.
-                let newer = into.get(&partition).map(|known| known.place);
-                if newer.is_none_or(|place| place < offset.place) {
-                    into.insert(partition, offset);
+                // A later commit outside the transaction takes precedence.
+                let current_sequence = committed.get(&partition).map(|current| current.place);
+                if current_sequence.is_none_or(|sequence| sequence < offset.place) {
+                    committed.insert(partition, offset);
                 }
             }
         }
     }
 
-    /// What of a commit can be taken, in the order of its partitions.
-    pub(super) fn judge(commit: &Commit, at: &At<'_>) -> Vec<Result<()>> {
-        let bytes_max = at.settings.groups.offset_metadata_bytes_max as usize;
+    /// Checks the size of each partition's metadata, and returns the results in the order of the
+    /// request.
+    pub(super) fn judge/*>validate_commit*/(commit: &Commit, env: &At<'_>) -> Vec<Result<()>> {
+        let bytes_max = env.settings.groups.offset_metadata_bytes_max as usize;
         let partitions = commit.topics.iter().flat_map(|topic| &topic.partitions);
         partitions
             .map(|partition| {
@@ -197,8 +215,8 @@ impl Offsets {
             .collect()
     }
 
-    /// The record of each offset, with its place and its transaction, if that is open.
-    pub(super) fn retell(&self, group: &str) -> Vec<(u64, Option<Producer>, Stored)> {
+    /// Returns the record of each offset with its sequence, and with its producer if it is pending.
+    pub(super) fn retell/*>to_records*/(&self, group: &str) -> Vec<(u64, Option<Producer>, Stored)> {
         let pending = self.pending.iter().map(|(id, staged)| {
             let producer = Producer {
                 id: *id,
@@ -206,34 +224,35 @@ impl Offsets {
             };
             (Some(producer), &staged.topics)
         });
-        let all = pending.chain([(None, &self.committed)]);
-        let mut told = Vec::new();
-        for (producer, topics) in all {
+        let sources = pending.chain([(None, &self.committed)]);
+        let mut entries = Vec::new();
+        for (producer, topics) in sources {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
                     let record = records::offset(group, topic, *partition, offset);
-                    told.push((offset.place, producer, record));
+                    entries.push((offset.place, producer, record));
                 }
             }
         }
-        told
+        entries
     }
 
-    /// What a commit's good partitions become, with their topics.
-    pub(super) fn of_commit<'c>(
+    /// Returns the topic, partition and offset to store for each partition of `commit` whose
+    /// outcome is Ok.
+    pub(super) fn of_commit/*>accepted_offsets*/<'c>(
         commit: &'c Commit,
-        judged: &'c [Result<()>],
+        outcomes: &'c [Result<()>],
         committer: Committer,
-        at: &'c At<'c>,
-        place: u64,
+        env: &'c At<'c>,
+        sequence: u64,
     ) -> impl Iterator<Item = (&'c str, i32, Offset)> {
-        let wall = at.wall;
+        let wall = env.wall;
         let expires = commit.retention_ms.map(|ms| wall.0.saturating_add(ms));
         let expires = TimestampMs(expires.unwrap_or(-1));
         let topics = commit.topics.iter();
-        let all = topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-        let good = all.zip(judged).filter(|(_, judged)| judged.is_ok());
-        good.map(move |((topic, partition), _)| {
+        let partitions = topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
+        let accepted = partitions.zip(outcomes).filter(|(_, outcome)| outcome.is_ok());
+        accepted.map(move |((topic, partition), _)| {
             let committed = Committed {
                 offset: partition.offset,
                 leader_epoch: partition.leader_epoch,
@@ -244,8 +263,8 @@ impl Offsets {
                 time: wall,
                 expires,
                 topic: topic.id,
-                place,
-                stamp: at.topics.role(topic.id).map(|role| Stamp {
+                place: sequence,
+                stamp: env.topics.role(topic.id).map(|role| Stamp {
                     committer,
                     generation: role.generation,
                 }),
@@ -254,160 +273,174 @@ impl Offsets {
         })
     }
 
-    pub(super) fn fetch(&self, fetch: &Fetch, at: &At<'_>) -> Vec<FetchedTopic> {
-        let all = || {
+    /// Returns the offsets of the requested partitions, or of all partitions if the request lists
+    /// none.
+    pub(super) fn fetch(&self, fetch: &Fetch, env: &At<'_>) -> Vec<FetchedTopic> {
+        let all_partitions = || {
             let topics = self.committed.iter();
             let pending = self.pending.values().flat_map(|staged| &staged.topics);
-            let mut every: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+            let mut by_topic: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
             for (topic, partitions) in topics.chain(pending) {
-                let known = every.entry(topic).or_default();
-                known.extend(partitions.keys().copied());
+                let indexes = by_topic.entry(topic).or_default();
+                indexes.extend(partitions.keys().copied());
             }
-            let named = every.into_iter();
-            named
+            let entries = by_topic.into_iter();
+            entries
                 .map(|(topic, partitions)| (topic.to_owned(), partitions.into_iter().collect()))
                 .collect()
         };
-        let asked: Vec<(String, Vec<i32>)> = fetch.topics.clone().unwrap_or_else(all);
-        // A request may name a partition many times, at four bytes each.
+        let requested: Vec<(String, Vec<i32>)> = fetch.topics.clone().unwrap_or_else(all_partitions);
+        // A request may repeat a partition at four bytes each time, so bound the metadata that it
+        // can multiply.
         const REPEATED_METADATA_BYTES_MAX: usize = 1 << 20;
-        let mut told = BTreeSet::new();
+        let mut returned = BTreeSet::new();
         let mut repeated_bytes = 0;
-        let found = asked.iter().map(|(name, partitions)| {
-            let mut one = |partition: i32| {
-                let found = self.one(name, partition, fetch, at)?;
-                let bytes = found.as_ref().map_or(0, |found| found.metadata.len());
-                if bytes > 0 && !told.insert((name, partition)) {
+        let topics = requested.iter().map(|(name, partitions)| {
+            let mut fetch_bounded = |partition: i32| {
+                let committed = self.one(name, partition, fetch, env)?;
+                let bytes = committed.as_ref().map_or(0, |committed| committed.metadata.len());
+                if bytes > 0 && !returned.insert((name, partition)) {
                     repeated_bytes += bytes;
                     if repeated_bytes > REPEATED_METADATA_BYTES_MAX {
                         return Err(Error::InvalidRequest);
                     }
                 }
-                Ok(found)
+                Ok(committed)
             };
             FetchedTopic {
                 name: name.clone(),
                 partitions: partitions
                     .iter()
-                    .map(|index| (*index, one(*index)))
+                    .map(|index| (*index, fetch_bounded(*index)))
                     .collect(),
             }
         });
-        found.collect()
+        topics.collect()
     }
 
-    fn one(
+    /// Returns a partition's committed offset, unless it belongs to a deleted topic of the same
+    /// name.
+    ///
+    /// # Errors
+    /// `UnstableOffset` if the request requires stable offsets, and a transaction has one pending.
+    fn one/*>fetch_partition*/(
         &self,
         topic: &str,
         partition: i32,
         fetch: &Fetch,
-        at: &At<'_>,
+        env: &At<'_>,
     ) -> Result<Option<Committed>> {
-        if fetch.require_stable && self.has_open_transaction(topic, partition, at) {
+        if fetch.require_stable && self.has_open_transaction(topic, partition, env) {
             return Err(Error::UnstableOffset);
         }
-        let found = get(&self.committed, topic, partition).cloned();
-        let found = found.filter(|offset| {
-            at.topics
+        let stored = get(&self.committed, topic, partition).cloned();
+        let stored = stored.filter(|offset| {
+            env.topics
                 .named(topic)
                 .is_none_or(|(id, _)| offset.is_of(id))
         });
-        Ok(found.map(|offset| offset.committed))
+        Ok(stored.map(|offset| offset.committed))
     }
 
-    /// Whether a transaction has yet to decide about the offset.
-    pub(super) fn has_open_transaction(&self, topic: &str, partition: i32, at: &At<'_>) -> bool {
-        let longest = at.settings.transactions.timeout_max * UNDECIDED_MAX;
-        let longest = i64::try_from(longest.as_millis()).unwrap_or(i64::MAX);
-        let is_open = |offset: &Offset| at.steady.0.saturating_sub(offset.time.0) <= longest;
+    /// Returns whether an open transaction has a pending offset for the partition. One whose marker
+    /// is long overdue doesn't count.
+    pub(super) fn has_open_transaction(&self, topic: &str, partition: i32, env: &At<'_>) -> bool {
+        let age_max = env.settings.transactions.timeout_max * UNDECIDED_MAX;
+        let age_max = i64::try_from(age_max.as_millis()).unwrap_or(i64::MAX);
+        let is_open = |offset: &Offset| env.steady.0.saturating_sub(offset.time.0) <= age_max;
         self.staged(topic, partition).any(is_open)
     }
 
-    /// Gives the mirror's older offsets the present time. They expire at the source, and the mirror
-    /// then deletes them. After a promotion, most of their retention is left.
-    pub(super) fn renew_mirrored(&mut self, group: &str, at: &At<'_>, into: &mut Vec<Stored>) {
-        let age_max = at.settings.groups.offsets_retention / 8;
+    /// Resets the commit time of aging mirrored offsets, and adds their records to `new_records`.
+    ///
+    /// These offsets must not expire here. They expire at the source, and the mirror then deletes
+    /// them. After a promotion, most of their retention is left.
+    pub(super) fn renew_mirrored(&mut self, group: &str, env: &At<'_>, new_records: &mut Vec<Stored>) {
+        let age_max = env.settings.groups.offsets_retention / RENEWALS_PER_RETENTION;
         for (topic, partitions) in &mut self.committed {
             for (partition, offset) in partitions {
-                // After a replay, the new record would take precedence over a staged offset.
+                // After a replay, the new record would take precedence over a pending offset.
                 let is_staged = |staged: &Staged| get(&staged.topics, topic, *partition).is_some();
-                if has_expired(offset, offset.time, age_max, at.wall)
-                    && offset.author(at) == OffsetAuthor::Mirror
-                    && at
+                if has_expired(offset, offset.time, age_max, env.wall)
+                    && offset.author(env) == OffsetAuthor::Mirror
+                    && env
                         .topics
                         .role(offset.topic)
                         .is_some_and(|role| role.role == Role::Mirror)
                     && !self.pending.values().any(is_staged)
                 {
-                    offset.time = at.wall;
-                    into.push(records::offset(group, topic, *partition, offset));
+                    offset.time = env.wall;
+                    new_records.push(records::offset(group, topic, *partition, offset));
                 }
             }
         }
     }
 
-    /// Removes the partitions of which all offsets are gone, staged ones too, and leaves the records
-    /// for it.
-    pub(super) fn prune(
+    /// Removes each partition whose committed and pending offsets all satisfy `should_remove`, and
+    /// adds its tombstone to `new_records`.
+    pub(super) fn prune/*>remove_matching*/(
         &mut self,
         group: &str,
-        gone: impl Fn(&str, &Offset) -> bool,
-        into: &mut Vec<Stored>,
+        should_remove: impl Fn(&str, &Offset) -> bool,
+        new_records: &mut Vec<Stored>,
     ) {
         let pending = self.pending.values().map(|staged| &staged.topics);
-        let all = pending.chain([&self.committed]);
-        let each = all.flatten().flat_map(|(topic, partitions)| {
-            let gone = partitions.iter().filter(|(_, offset)| gone(topic, offset));
-            gone.map(|(partition, _)| (topic.clone(), *partition))
+        let sources = pending.chain([&self.committed]);
+        let matches = sources.flatten().flat_map(|(topic, partitions)| {
+            let matching = partitions.iter().filter(|(_, offset)| should_remove(topic, offset));
+            matching.map(|(partition, _)| (topic.clone(), *partition))
         });
-        let dead: BTreeSet<(String, i32)> = each.collect_tree();
-        for (topic, partition) in dead {
-            let is_gone = |offset: &Offset| gone(&topic, offset);
+        let candidates: BTreeSet<(String, i32)> = matches.collect_tree();
+        for (topic, partition) in candidates {
+            let is_removable = |offset: &Offset| should_remove(&topic, offset);
             let committed = get(&self.committed, &topic, partition);
-            if committed.is_none_or(is_gone) && self.staged(&topic, partition).all(is_gone) {
+            if committed.is_none_or(is_removable) && self.staged(&topic, partition).all(is_removable) {
                 self.remove(&topic, partition);
-                into.push(records::no_offset(group, &topic, partition));
+                new_records.push(records::no_offset(group, &topic, partition));
             }
         }
     }
 
-    /// What transactions have staged for a partition.
-    fn staged(&self, topic: &str, partition: i32) -> impl Iterator<Item = &Offset> {
-        let all = self.pending.values();
-        all.filter_map(move |staged| get(&staged.topics, topic, partition))
+    /// Returns the offsets that open transactions have written for a partition.
+    fn staged/*>pending_offsets*/(&self, topic: &str, partition: i32) -> impl Iterator<Item = &Offset> {
+        let transactions = self.pending.values();
+        transactions.filter_map(move |staged| get(&staged.topics, topic, partition))
     }
 
-    /// Removes the committed offsets that have expired. One stays while a transaction has staged its
-    /// successor: the record that ends it would end both.
+    /// Removes the expired committed offsets, and adds their tombstones to `new_records`. An offset
+    /// stays while a transaction has its successor pending, because the tombstone would delete
+    /// both.
     pub(super) fn expire(
         &mut self,
         group: &str,
-        expired: impl Fn(&str, &Offset) -> bool,
-        into: &mut Vec<Stored>,
+        is_expired: impl Fn(&str, &Offset) -> bool,
+        new_records: &mut Vec<Stored>,
     ) {
         let pending = &self.pending;
-        let staged = |topic: &String, partition: &i32| {
-            let mut all = pending.values();
-            all.any(|staged| get(&staged.topics, topic, *partition).is_some())
+        let is_pending = |topic: &String, partition: &i32| {
+            let mut transactions = pending.values();
+            transactions.any(|staged| get(&staged.topics, topic, *partition).is_some())
         };
         self.committed.retain(|topic, partitions| {
             partitions.retain(|partition, offset| {
-                let gone = expired(topic, offset) && !staged(topic, partition);
-                if gone {
-                    into.push(records::no_offset(group, topic, *partition));
+                let is_removed = is_expired(topic, offset) && !is_pending(topic, partition);
+                if is_removed {
+                    new_records.push(records::no_offset(group, topic, *partition));
                 }
-                !gone
+                !is_removed
             });
             !partitions.is_empty()
         });
     }
 }
 
-fn get<'t>(topics: &'t ByTopic, topic: &str, partition: i32) -> Option<&'t Offset> {
+fn get/*>find_offset*/<'t>(topics: &'t ByTopic, topic: &str, partition: i32) -> Option<&'t Offset> {
     topics.get(topic)?.get(&partition)
 }
 
-fn take(topics: &mut ByTopic, topic: &str, partition: i32) -> bool {
+/// Removes a partition's offset, and its topic if that becomes empty. Returns whether there was an
+/// offset.
+fn take/*>remove_offset*/(topics: &mut ByTopic, topic: &str, partition: i32) -> bool {
     let Some(partitions) = topics.get_mut(topic) else {
         return false;
     };
@@ -418,7 +451,8 @@ fn take(topics: &mut ByTopic, topic: &str, partition: i32) -> bool {
     removed
 }
 
-/// Whether an offset has outlived `since` by `retention`, or its own expiry.
+/// Returns whether an offset's explicit expiry has passed or, if it has none, `retention` has
+/// passed after `since`.
 pub(super) fn has_expired(
     offset: &Offset,
     since: TimestampMs,

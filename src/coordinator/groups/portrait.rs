@@ -1,4 +1,4 @@
-//! All that a coordinator knows of its groups, to compare two of them in tests.
+//! Dumps a coordinator's groups as text, so that tests can compare two coordinators.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,73 +9,76 @@ use super::testing::*;
 use super::*;
 use crate::Marker;
 
-/// What is known of each group.
-pub(super) type Portrait = BTreeMap<String, Vec<String>>;
+/// The state of each group as lines of text, by group id.
+pub(super) type Portrait/*>StateDump*/ = BTreeMap<String, Vec<String>>;
 
-/// Shows where they part, with the lines before.
-pub(super) fn compare(living: &Portrait, found: &Portrait) {
-    for id in living.keys().chain(found.keys()) {
-        let lines = |all: &Portrait| all.get(id).map(|lines| lines.join("\n"));
-        let living = lines(living);
-        let found = lines(found);
-        let living = living.unwrap_or_default();
-        let found = found.unwrap_or_default();
-        let (living, found): (Vec<_>, Vec<_>) = (living.lines().collect(), found.lines().collect());
-        let same = living.iter().zip(&found).take_while(|(a, b)| a == b);
+/// Asserts that two dumps are equal, and shows the lines around their first difference.
+pub(super) fn compare/*>assert_same_state*/(live: &Portrait, restored: &Portrait) {
+    for id in live.keys().chain(restored.keys()) {
+        let lines = |dump: &Portrait| dump.get(id).map(|lines| lines.join("\n"));
+        let live = lines(live);
+        let restored = lines(restored);
+        let live = live.unwrap_or_default();
+        let restored = restored.unwrap_or_default();
+        let live: Vec<_> = live.lines().collect();
+        let restored: Vec<_> = restored.lines().collect();
+        let same = live.iter().zip(&restored).take_while(|(a, b)| a == b);
         let from = same.count().saturating_sub(8);
-        let part = |lines: &[&str]| {
+        let excerpt = |lines: &[&str]| {
             let lines = lines.iter().skip(from).take(16);
             lines.copied().collect::<Vec<_>>().join("\n")
         };
-        let was = part(&living);
-        let is = part(&found);
-        assert!(living == found, "{id} was\n{was}\nand is\n{is}");
+        let live_excerpt = excerpt(&live);
+        let restored_excerpt = excerpt(&restored);
+        assert!(live == restored, "{id} was\n{live_excerpt}\nand is\n{restored_excerpt}");
     }
 }
 
-/// Its members are not where they were when the group was stored.
-pub(super) fn is_restless(group: &Group) -> bool {
+/// Returns whether a classic group's members may differ from its record, because it is rebalancing
+/// or was never stored.
+pub(super) fn is_restless/*>has_unstored_members*/(group: &Group) -> bool {
     match &group.members {
         Members::Classic(classic) => {
-            let rests = matches!(classic.state(), State::Empty | State::Stable);
-            !rests || !classic.was_stored()
+            let is_at_rest = matches!(classic.state(), State::Empty | State::Stable);
+            !is_at_rest || !classic.was_stored()
         }
         _ => false,
     }
 }
 
-/// What clients are told of every group, and what decides about what they will be told.
-pub(super) fn portrait(bench: &mut Bench, restless: &BTreeSet<String>) -> Portrait {
-    let mut all = BTreeMap::new();
-    let Ok(Reply::Listed(listed)) = bench.tell(Request::List(List::default())) else {
+/// Dumps every group's responses to clients, and the state that decides later responses. Of the
+/// groups in `offsets_only`, the members are omitted.
+pub(super) fn portrait/*>dump_state*/(harness: &mut Bench, offsets_only: &BTreeSet<String>) -> Portrait {
+    let mut dump = BTreeMap::new();
+    let Ok(Reply::Listed(listed)) = harness.tell(Request::List(List::default())) else {
         panic!("groups are always listed");
     };
     for listed in listed {
         let id = listed.group.clone();
         let mut lines = Vec::new();
         for require_stable in [false, true] {
-            let told = bench.tell(Request::Fetch(Fetch {
+            let reply = harness.tell(Request::Fetch(Fetch {
                 group: id.clone(),
                 membership: None,
                 topics: None,
                 require_stable,
             }));
-            lines.push(format!("{told:?}"));
+            lines.push(format!("{reply:?}"));
         }
-        let group = &bench.groups.groups[&id];
+        let group = &harness.groups.groups[&id];
         let mut offsets = group.offsets.clone();
-        lines.extend(offsets.each().map(|(topic, of)| format!("{topic} {of}")));
-        // As if all transactions were committed.
+        lines.extend(offsets.each().map(|(topic, line)| format!("{topic} {line}")));
+        // Commit all transactions in a copy, to expose the pending offsets.
         (0..PRODUCERS).for_each(|id| {
             offsets.decide(&Marker {
                 producer: producer(id),
                 committed: true,
             });
         });
-        lines.extend(offsets.each().map(|(topic, of)| format!("{topic} {of}")));
-        if restless.contains(&id) {
+        lines.extend(offsets.each().map(|(topic, line)| format!("{topic} {line}")));
+        if offsets_only.contains(&id) {
             if offsets.each().next().is_some() {
-                all.insert(id, lines);
+                dump.insert(id, lines);
             }
             continue;
         }
@@ -83,7 +86,7 @@ pub(super) fn portrait(bench: &mut Bench, restless: &BTreeSet<String>) -> Portra
             Members::Classic(classic) => format!("{:?}", classic.record()),
             Members::Consumer(consumer) => consumer.portrait(),
             Members::Streams(streams) => streams.portrait(),
-            Members::Share(_) => unreachable!("nobody shares here"),
+            Members::Share(_) => unreachable!("these tests have no share groups"),
         });
         lines.push(format!("{listed:?}"));
         for request in [
@@ -91,9 +94,9 @@ pub(super) fn portrait(bench: &mut Bench, restless: &BTreeSet<String>) -> Portra
             Request::DescribeConsumer(id.clone()),
             Request::DescribeStreams(id.clone()),
         ] {
-            lines.push(format!("{:?}", bench.tell(request)));
+            lines.push(format!("{:?}", harness.tell(request)));
         }
-        all.insert(id, lines);
+        dump.insert(id, lines);
     }
-    all
+    dump
 }

@@ -1,9 +1,12 @@
-//! Groups of each protocol under seeds: members join, leave, stop and come back, requests and
-//! answers are lost, delayed and sent twice, and the broker is killed with what it had not committed.
+//! Randomized tests of classic, consumer and Streams groups. Members join, leave, crash and return.
+//! Requests and responses are lost, delayed and duplicated. The broker is killed, and loses
+//! uncommitted records.
 //!
-//! What must hold: a partition has one owner in a generation, and one among the members of KIP-848
-//! or of Kafka Streams that are alive; a program has a task once; an offset whose commit was answered is
-//! never lost; and once faults end, every group is stable with every partition owned.
+//! These properties must hold:
+//! - A partition has one owner per classic generation, and one among live members of other types.
+//! - A Streams process has each task at most once.
+//! - An acknowledged offset commit is never lost.
+//! - Once faults end, every group becomes stable, with every partition owned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,13 +20,15 @@ use super::*;
 use crate::{Error, Event, Result, Token};
 
 const PARTITIONS: i32 = 6;
+/// The simulated time that normally passes per step.
 const STEP: Duration = Duration::from_millis(500);
-/// A request that is not answered is sent again.
-const PATIENCE: Duration = Duration::from_secs(8);
-const SESSION: Duration = Duration::from_secs(45);
+/// The time after which a request without a response is sent again.
+const PATIENCE/*>REQUEST_TIMEOUT*/: Duration = Duration::from_secs(8);
+const SESSION/*>SESSION_TIMEOUT*/: Duration = Duration::from_secs(45);
 
+/// The group protocol that a simulated member uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Protocol {
+enum Protocol/*>MemberProtocol*/ {
     Classic,
     Consumer,
     Streams,
@@ -31,34 +36,38 @@ enum Protocol {
 
 const PROTOCOLS: [Protocol; 3] = [Protocol::Classic, Protocol::Consumer, Protocol::Streams];
 
-/// What a member does next, if it is of the classic protocol.
+/// The state of a simulated classic member, which decides its next request.
 #[derive(Clone, PartialEq, Debug)]
-enum Phase {
-    Out,
-    Join,
-    Sync(Joined),
-    In(Joined),
+enum Phase/*>ClassicClientPhase*/ {
+    Out/*>Unjoined*/,
+    Join/*>Rejoining*/,
+    Sync/*>Syncing*/(Joined),
+    In/*>Stable*/(Joined),
 }
 
-struct Member {
+/// The client-side state of one group member.
+struct Member/*>SimulatedMember*/ {
     protocol: Protocol,
     group: &'static str,
     id: String,
     phase: Phase,
     epoch: i32,
+    /// The partitions that the member considers its own.
     owned: BTreeSet<i32>,
-    /// Of Kafka Streams: what it works on, in which program.
+    /// The tasks of a Streams member.
     tasks: Tasks,
+    /// The process in which a Streams member runs.
     process: String,
-    /// A request under way, and since when.
-    waits: Option<(Token, Request, Monotonic)>,
-    heard: Monotonic,
+    /// The request that awaits its response, with the time at which it was sent.
+    waits/*>in_flight*/: Option<(Token, Request, Monotonic)>,
+    /// The time at which the last successful heartbeat was sent.
+    heard/*>last_contact*/: Monotonic,
     alive: bool,
 }
 
 impl Member {
-    /// A heartbeat of Kafka Streams, the last one if it leaves.
-    fn streams(&mut self, leaves: bool) -> Request {
+    /// Builds the next Streams heartbeat. A member that leaves drops its tasks first.
+    fn streams/*>streams_heartbeat*/(&mut self, leaves: bool) -> Request {
         if leaves {
             self.owned.clear();
             self.tasks = Tasks::default();
@@ -76,31 +85,34 @@ impl Member {
     }
 }
 
-struct World {
-    bench: Bench,
+/// A coordinator with simulated members and faults, and the history that the checks need.
+struct World/*>GroupSimulation*/ {
+    bench/*>harness*/: Bench,
     random: Random,
     topic: TopicId,
     members: Vec<Member>,
-    /// How much of the log is committed.
-    committed: usize,
-    /// Offsets whose commit was answered, and the newest that was sent.
+    /// The number of log entries that are committed.
+    committed/*>committed_len*/: usize,
+    /// The last acknowledged offset of each group.
     acknowledged: BTreeMap<&'static str, i64>,
+    /// The highest offset that was sent for each group.
     sent: BTreeMap<&'static str, i64>,
-    commits: Vec<(Token, &'static str, i64)>,
-    /// Who had a partition in a generation.
+    /// The token, group and offset of each commit that awaits its response.
+    commits/*>pending_commits*/: Vec<(Token, &'static str, i64)>,
+    /// The owner of each (group, generation, partition).
     owners: BTreeMap<(&'static str, i32, i32), String>,
-    faults: bool,
+    faults/*>injects_faults*/: bool,
 }
 
 impl World {
     fn new(seed: u64) -> Self {
-        let mut bench = Bench::new();
-        let topic = bench.topic("t", PARTITIONS as u32);
-        bench.topic("between", PARTITIONS as u32);
-        bench.topic("counts", PARTITIONS as u32);
-        bench.settings.streams.standbys = 1;
+        let mut harness = Bench::new();
+        let topic = harness.topic("t", PARTITIONS as u32);
+        harness.topic("between", PARTITIONS as u32);
+        harness.topic("counts", PARTITIONS as u32);
+        harness.settings.streams.standbys = 1;
         Self {
-            bench,
+            bench: harness,
             random: Random::new(seed),
             topic,
             members: Vec::new(),
@@ -113,7 +125,7 @@ impl World {
         }
     }
 
-    fn spawn(&mut self, protocol: Protocol) {
+    fn spawn/*>add_member*/(&mut self, protocol: Protocol) {
         let index = self.members.len();
         self.members.push(Member {
             protocol,
@@ -137,10 +149,12 @@ impl World {
         });
     }
 
+    /// Returns true with this probability while faults are injected, and otherwise false.
     fn chance(&mut self, per_mille: u64) -> bool {
         self.faults && self.random.chance(per_mille)
     }
 
+    /// Runs steps of faults and client activity, and checks the properties after each.
     fn run(&mut self, steps: u32) {
         for _ in 0..steps {
             self.disturb();
@@ -150,36 +164,37 @@ impl World {
             }
             self.check_commits();
             self.check_owners();
-            let by = if self.chance(20) {
+            let elapsed = if self.chance(20) {
                 Duration::from_secs(self.random.below(20))
             } else {
                 STEP
             };
-            self.bench.pass(by);
+            self.bench.pass(elapsed);
         }
     }
 
-    fn disturb(&mut self) {
+    /// Randomly adds a member, kills one, crashes the broker, or commits an offset.
+    fn disturb/*>inject_events*/(&mut self) {
         let alive = self.members.iter().filter(|m| m.alive).count();
         if alive < 6 && self.chance(60) {
             let protocol = self.random.below(PROTOCOLS.len() as u64);
             self.spawn(PROTOCOLS[protocol as usize]);
         }
         if self.chance(15) {
-            let all = self.members.len() as u64;
-            if all > 0 {
-                let index = self.random.below(all) as usize;
-                // It stops without a word.
+            let member_count = self.members.len() as u64;
+            if member_count > 0 {
+                let index = self.random.below(member_count) as usize;
+                // The member crashes without leaving the group.
                 self.members[index].alive = false;
                 self.members[index].owned.clear();
                 self.members[index].tasks = Tasks::default();
             }
         }
         if self.chance(10) {
-            let all = (self.bench.log.len() - self.committed) as u64;
-            let survives = self.committed + self.random.below(all + 1) as usize;
-            self.bench.crash(survives);
-            self.committed = survives;
+            let uncommitted = (self.bench.log.len() - self.committed) as u64;
+            let surviving_len = self.committed + self.random.below(uncommitted + 1) as usize;
+            self.bench.crash(surviving_len);
+            self.committed = surviving_len;
             self.commits.clear();
             for group in ["g", "c", "s"] {
                 self.check_offset(group);
@@ -188,9 +203,9 @@ impl World {
         if self.chance(60) {
             let group = ["g", "c", "s"][self.random.below(3) as usize];
             let next = self.sent.get(group).copied().unwrap_or(0) + 1;
-            // From outside, as tools do, or as a member.
+            // Commit as a member if there is one, and otherwise as an admin tool.
             let member = self.members.iter().find(|m| m.alive && m.group == group);
-            let own = member.map_or_else(outside, |m| {
+            let sender = member.map_or_else(outside, |m| {
                 let generation = match &m.phase {
                     Phase::In(joined) => joined.generation,
                     _ => m.epoch,
@@ -200,21 +215,23 @@ impl World {
             self.sent.insert(group, next);
             let token = self
                 .bench
-                .ask(Request::Commit(commit(group, own, "t", next)));
+                .ask(Request::Commit(commit(group, sender, "t", next)));
             self.commits.push((token, group, next));
         }
     }
 
+    /// Commits the coordinator's log, sometimes only in part.
     fn commit_log(&mut self) {
-        let all = self.bench.log.len();
+        let log_len = self.bench.log.len();
         self.committed = if self.chance(300) {
-            self.committed + self.random.below((all - self.committed) as u64 + 1) as usize
+            self.committed + self.random.below((log_len - self.committed) as u64 + 1) as usize
         } else {
-            all
+            log_len
         };
     }
 
-    fn check_commits(&mut self) {
+    /// Records the offset commits that have been acknowledged.
+    fn check_commits/*>collect_commit_replies*/(&mut self) {
         for (token, group, offset) in std::mem::take(&mut self.commits) {
             match self.bench.answer_within(token, self.committed) {
                 None => self.commits.push((token, group, offset)),
@@ -226,22 +243,24 @@ impl World {
         }
     }
 
+    /// Asserts that a group's offset lies between the last acknowledged and the last sent.
     fn check_offset(&mut self, group: &'static str) {
         let Some(acknowledged) = self.acknowledged.get(group).copied() else {
             return;
         };
-        let found = self.bench.committed(group, "t").unwrap_or(-1);
+        let stored = self.bench.committed(group, "t").unwrap_or(-1);
         let sent = self.sent[group];
         assert!(
-            found >= acknowledged && found <= sent,
-            "offset {found} of {group}: {acknowledged} was acknowledged"
+            stored >= acknowledged && stored <= sent,
+            "offset {stored} of {group}: {acknowledged} was acknowledged"
         );
     }
 
-    /// Nobody who could still believe that it owns a partition shares it with another.
+    /// Asserts that no two members with a live session own the same partition, and that no process
+    /// has a task twice.
     fn check_owners(&self) {
-        let mut all = BTreeSet::new();
-        let mut states = BTreeSet::new();
+        let mut partitions = BTreeSet::new();
+        let mut process_tasks = BTreeSet::new();
         for member in &self.members {
             let alive = member.alive && self.bench.now.since(member.heard) < SESSION;
             if !alive || member.protocol == Protocol::Classic {
@@ -249,33 +268,33 @@ impl World {
             }
             for partition in &member.owned {
                 let owned = (member.group, *partition);
-                assert!(all.insert(owned), "two own partition {partition}");
+                assert!(partitions.insert(owned), "two own partition {partition}");
             }
             let tasks = &member.tasks;
             for task in tasks.active.iter().chain(&tasks.standby) {
-                let held = (&member.process, task);
-                assert!(states.insert(held), "a program has {task:?} twice");
+                let process_task = (&member.process, task);
+                assert!(process_tasks.insert(process_task), "a process has {task:?} twice");
             }
         }
     }
 
-    /// A member takes an answer, or sends its next request, or loses patience.
-    fn turn(&mut self, index: usize) {
+    /// Lets one member receive a response, send its next request, or retry after a timeout.
+    fn turn/*>step_member*/(&mut self, index: usize) {
         if !self.members[index].alive {
             return;
         }
         let now = self.bench.now;
-        if let Some((token, request, since)) = self.members[index].waits.clone() {
-            let answered = self.bench.answer_within(token, self.committed);
-            // An answer may be lost, or come late.
+        if let Some((token, request, sent_at)) = self.members[index].waits.clone() {
+            let available = self.bench.answer_within(token, self.committed);
+            // A response may be lost or late.
             let lost = self.chance(50);
-            if let Some(answer) = answered.filter(|_| !lost) {
+            if let Some(reply) = available.filter(|_| !lost) {
                 self.members[index].waits = None;
-                self.take(index, answer, since);
+                self.take(index, reply, sent_at);
                 return;
             }
-            if now.since(since) > PATIENCE {
-                // Sent again: perhaps it had its effect already.
+            if now.since(sent_at) > PATIENCE {
+                // Retry, although the first attempt may have taken effect.
                 let token = self.bench.ask(request.clone());
                 self.members[index].waits = Some((token, request, now));
             }
@@ -287,7 +306,7 @@ impl World {
         let request = self.next_request(index);
         let token = self.bench.ask(request.clone());
         if self.chance(30) && !matches!(request, Request::Join(_)) {
-            // Twice, with the answer to the second.
+            // Duplicate the request, and wait for the second response.
             let token = self.bench.ask(request.clone());
             self.members[index].waits = Some((token, request, now));
             return;
@@ -295,6 +314,7 @@ impl World {
         self.members[index].waits = Some((token, request, now));
     }
 
+    /// Builds the request that a member sends next, which occasionally leaves the group.
     fn next_request(&mut self, index: usize) -> Request {
         let leaves = self.chance(10);
         let topic = self.topic;
@@ -302,7 +322,7 @@ impl World {
         if member.protocol == Protocol::Consumer {
             let leaves = leaves && member.epoch > 0;
             if leaves {
-                // Who leaves has let go.
+                // A member revokes its partitions before it leaves.
                 member.owned.clear();
             }
             return Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
@@ -358,11 +378,11 @@ impl World {
         }
     }
 
-    /// `since`: when it asked, from when on it may count its session.
-    fn take(&mut self, index: usize, answer: Result<Reply>, since: Monotonic) {
+    /// Applies a reply to a member. The member counts its session from `sent_at`.
+    fn take/*>apply_reply*/(&mut self, index: usize, reply: Result<Reply>, sent_at: Monotonic) {
         let topic = self.topic;
         let member = &mut self.members[index];
-        match answer {
+        match reply {
             Ok(Reply::JoinAs(id)) => member.id = id,
             Ok(Reply::Joined(joined)) => {
                 member.id.clone_from(&joined.member);
@@ -380,24 +400,24 @@ impl World {
                 }
                 member.phase = Phase::In(joined);
             }
-            Ok(Reply::Beat(told)) => {
-                member.heard = since;
-                member.epoch = told.epoch.max(0);
-                if told.epoch < 0 {
+            Ok(Reply::Beat(response)) => {
+                member.heard = sent_at;
+                member.epoch = response.epoch.max(0);
+                if response.epoch < 0 {
                     member.owned.clear();
                 }
-                if let Some(assigned) = told.assignment {
-                    let of = assigned.into_iter().filter(|(id, _)| *id == topic);
-                    member.owned = of.flat_map(|(_, partitions)| partitions).collect();
+                if let Some(assigned) = response.assignment {
+                    let matching = assigned.into_iter().filter(|(id, _)| *id == topic);
+                    member.owned = matching.flat_map(|(_, partitions)| partitions).collect();
                 }
             }
-            Ok(Reply::StreamsBeat(told)) => {
-                member.heard = since;
-                member.epoch = told.epoch.max(0);
-                if let Some(tasks) = told.tasks {
+            Ok(Reply::StreamsBeat(response)) => {
+                member.heard = sent_at;
+                member.epoch = response.epoch.max(0);
+                if let Some(tasks) = response.tasks {
                     member.tasks = tasks;
                 }
-                // Those that count.
+                // Track the tasks of the counting subtopology as the member's partitions.
                 let active = member.tasks.active.iter().filter(|(part, _)| part == "1");
                 member.owned = active.map(|(_, partition)| *partition).collect();
             }
@@ -408,7 +428,7 @@ impl World {
             Ok(_) => {}
             Err(Error::RebalanceInProgress) => member.phase = Phase::Join,
             Err(_) => {
-                // Unknown, fenced, or of another generation: it starts anew.
+                // The member is unknown, fenced or in another generation, so it starts over.
                 member.phase = Phase::Out;
                 member.epoch = 0;
                 member.owned.clear();
@@ -420,7 +440,7 @@ impl World {
         }
     }
 
-    /// Without faults, everything comes to rest, and every partition is owned.
+    /// Stops the faults, and asserts that all groups converge with every partition owned once.
     fn heal(&mut self) {
         self.faults = false;
         for protocol in PROTOCOLS {
@@ -445,23 +465,23 @@ impl World {
     }
 }
 
-/// What a leader says: partitions in turn, one byte each.
-fn assign(joined: &Joined) -> Vec<(String, Bytes)> {
+/// Returns a classic leader's assignments, encoded as one byte per partition.
+fn assign/*>assign_round_robin*/(joined: &Joined) -> Vec<(String, Bytes)> {
     let count = joined.members.len();
     let members = joined.members.iter().enumerate();
     members
         .map(|(index, member)| {
-            let own = (0..PARTITIONS as usize).filter(|p| p % count == index);
-            let bytes: Vec<u8> = own.map(|p| p as u8).collect();
+            let partitions = (0..PARTITIONS as usize).filter(|p| p % count == index);
+            let bytes: Vec<u8> = partitions.map(|p| p as u8).collect();
             (member.id.clone(), Bytes::from(bytes))
         })
         .collect()
 }
 
 fn check(seed: u64) {
-    let mut world = World::new(seed);
-    world.run(1_500);
-    world.heal();
+    let mut simulation = World::new(seed);
+    simulation.run(1_500);
+    simulation.heal();
 }
 
 #[test]

@@ -6,11 +6,16 @@ use corelog_wire::kafka::internal::{GroupMetadataKey, OffsetCommitKey, OffsetCom
 use super::offsets::{Committer, Offset};
 use crate::Stored;
 
-/// A key or a value that is made here: strings and arrays come from requests, whose lengths fit.
-pub(super) fn made(encoded: Result<Bytes, corelog_wire::Error>) -> Bytes {
-    encoded.expect("what a request could say can be stored")
+/// The version in which `OffsetCommitValue` records are written.
+const OFFSET_COMMIT_VERSION: i16 = 4;
+
+/// Unwraps an encoded key or value. Encoding cannot fail, because its strings and arrays come from
+/// requests, whose lengths fit.
+pub(super) fn made/*>expect_encoded*/(encoded: Result<Bytes, corelog_wire::Error>) -> Bytes {
+    encoded.expect("the fields of a request fit into a record")
 }
 
+/// Encodes the record key of a group's offset in one partition.
 fn offset_key(group: &str, topic: &str, partition: i32) -> Bytes {
     let key = OffsetCommitKey {
         group,
@@ -20,7 +25,8 @@ fn offset_key(group: &str, topic: &str, partition: i32) -> Bytes {
     made(key.encode())
 }
 
-pub(super) fn offset(group: &str, topic: &str, partition: i32, offset: &Offset) -> Stored {
+/// Returns the `OffsetCommit` record that stores an offset.
+pub(super) fn offset/*>offset_record*/(group: &str, topic: &str, partition: i32, offset: &Offset) -> Stored {
     let value = OffsetCommitValue {
         offset: offset.committed.offset.0,
         leader_epoch: offset.committed.leader_epoch.0,
@@ -38,18 +44,18 @@ pub(super) fn offset(group: &str, topic: &str, partition: i32, offset: &Offset) 
     };
     Stored {
         key: offset_key(group, topic, partition),
-        value: Some(made(value.encode(4))),
+        value: Some(made(value.encode(OFFSET_COMMIT_VERSION))),
     }
 }
 
-pub(super) fn no_offset(group: &str, topic: &str, partition: i32) -> Stored {
+pub(super) fn no_offset/*>offset_tombstone*/(group: &str, topic: &str, partition: i32) -> Stored {
     Stored {
         key: offset_key(group, topic, partition),
         value: None,
     }
 }
 
-pub(super) fn no_classic_group(group: &str) -> Stored {
+pub(super) fn no_classic_group/*>classic_group_tombstone*/(group: &str) -> Stored {
     Stored {
         key: made(GroupMetadataKey { group }.encode()),
         value: None,

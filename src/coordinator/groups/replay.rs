@@ -1,4 +1,4 @@
-//! Records back into state.
+//! Rebuilds the groups from the records of `__consumer_offsets`.
 
 use corelog_base::{LeaderEpoch, TimestampMs};
 use corelog_wire::kafka::internal::{
@@ -13,9 +13,11 @@ use super::{Committed, Groups, share_records, streams};
 use crate::{At, Replayed};
 
 impl Groups {
+    /// Replays an offset commit or its tombstone. A transactional offset stays pending until its
+    /// marker.
     pub(super) fn replay_offset(
         &mut self,
-        at: &At<'_>,
+        env: &At<'_>,
         key: &OffsetCommitKey<'_>,
         record: &Replayed<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
@@ -40,7 +42,7 @@ impl Groups {
                 metadata: value.metadata.to_owned(),
             },
             time: TimestampMs(value.commit_timestamp),
-            // Version 1 has it in a field that later ones lack.
+            // Version 1 stores the expiry in `expire_timestamp`, which later versions lack.
             expires: TimestampMs(value.expire_timestamp.max(value.expires)),
             topic: value.topic_id,
             place: self.commits,
@@ -50,7 +52,7 @@ impl Groups {
             }),
         };
         let group = self.groups.entry(key.group.to_owned());
-        let group = group.or_insert_with(|| Group::new(key.group, at.wall));
+        let group = group.or_insert_with(|| Group::new(key.group, env.wall));
         let Some(producer) = record.producer else {
             group.offsets.set(key.topic, key.partition, offset);
             return Ok(());
@@ -62,46 +64,48 @@ impl Groups {
         Ok(())
     }
 
+    /// Replays a classic group's `GroupMetadata` record or its tombstone. The offsets are kept.
     pub(super) fn replay_classic(
         &mut self,
-        at: &At<'_>,
-        id: &str,
+        env: &At<'_>,
+        group_id: &str,
         value: Option<&[u8]>,
     ) -> std::result::Result<(), corelog_wire::Error> {
-        let group = self.groups.entry(id.to_owned());
-        let group = group.or_insert_with(|| Group::new(id, at.wall));
+        let group = self.groups.entry(group_id.to_owned());
+        let group = group.or_insert_with(|| Group::new(group_id, env.wall));
         match (&group.members, value) {
             (_, Some(value)) => {
                 let value = GroupMetadataValue::decode(value)?;
-                group.members = Members::Classic(Classic::restore(id, &value));
+                group.members = Members::Classic(Classic::restore(group_id, &value));
             }
             (Members::Classic(_), None) => {
-                group.members = Members::Classic(Classic::new(id, at.wall));
+                group.members = Members::Classic(Classic::new(group_id, env.wall));
             }
-            // A group of another kind has followed it.
+            // The group has since migrated to another type.
             (Members::Consumer(_) | Members::Share(_) | Members::Streams(_), None) => {}
         }
         Ok(())
     }
 
-    pub(super) fn replay_other(
+    /// Replays a record of a consumer, share or Streams group. Other keys are ignored.
+    pub(super) fn replay_other/*>replay_non_classic*/(
         &mut self,
-        at: &At<'_>,
+        env: &At<'_>,
         key: &OffsetsKey<'_>,
         record: &Replayed<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
-        let of_consumers = consumer::group_of(key);
-        let of_shares = share_records::group_of(key);
-        let of_streams = streams::group_of(key);
-        let Some(id) = of_consumers.or(of_shares).or(of_streams) else {
+        let consumer_group = consumer::group_of(key);
+        let share_group = share_records::group_of(key);
+        let streams_group = streams::group_of(key);
+        let Some(group_id) = consumer_group.or(share_group).or(streams_group) else {
             return Ok(());
         };
-        let group = self.groups.entry(id.to_owned());
-        let group = group.or_insert_with(|| Group::new(id, at.wall));
-        match (of_shares, of_streams) {
-            (Some(_), _) => group.replay_share(key, record.value, at.wall),
-            (_, Some(_)) => group.replay_streams(key, record, at.wall),
-            _ => group.replay_consumer(key, record, at.wall),
+        let group = self.groups.entry(group_id.to_owned());
+        let group = group.or_insert_with(|| Group::new(group_id, env.wall));
+        match (share_group, streams_group) {
+            (Some(_), _) => group.replay_share(key, record.value, env.wall),
+            (_, Some(_)) => group.replay_streams(key, record, env.wall),
+            _ => group.replay_consumer(key, record, env.wall),
         }
     }
 }

@@ -1,14 +1,15 @@
-//! Groups live at random, and what they stored is read again: as it is, and as compaction leaves it.
-//! The coordinator that reads it must stand where the living one stands.
+//! Runs groups through random histories, and replays their records, both complete and compacted.
+//! The restored coordinator must equal the live one.
 //!
-//! Members join, leave, restart with and without a word, and change their protocol; answers are lost
-//! and asked for again; offsets are committed, staged, deleted and expire; topics grow, are deleted
-//! and made again. What is not stored by design is left out of the comparison: classic groups between
-//! two generations.
+//! Members join, leave, restart cleanly or crash, and change their protocol. Responses are lost,
+//! and requests retried. Offsets are committed with and without transactions, are deleted, and
+//! expire. Topics grow, are deleted, and are recreated. The members of rebalancing classic groups
+//! are not stored by design, and are left out of the comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use corelog_base::{Random, TopicId};
 use corelog_wire::kafka::internal::OffsetsKey;
 
@@ -21,25 +22,29 @@ use crate::{Error, Event, Marker, Result, Token};
 
 const GROUPS: [&str; 3] = ["g", "h", "s"];
 const TOPICS: [&str; 3] = ["t", "tt", "u"];
-pub(super) const PRODUCERS: i64 = 3;
+/// The number of transactional producers, whose ids start at 0.
+pub(super) const PRODUCERS/*>PRODUCER_COUNT*/: i64 = 3;
 const STEPS: u32 = 500;
 
-struct Member {
+/// The client-side state of one group member.
+struct Member/*>ReplayTestMember*/ {
     group: &'static str,
     instance: Option<&'static str>,
     is_classic: bool,
     id: String,
     epoch: i32,
     owned: Vec<(TopicId, Vec<i32>)>,
-    /// In group `s`.
+    /// The tasks of a Streams member, which exists only in the group `s`.
     tasks: Tasks,
+    /// The last JoinGroup response of a classic member, or None if it must join.
     joined: Option<Joined>,
     synced: bool,
-    waits: Option<(Token, Request)>,
+    /// The request that awaits its response.
+    waits/*>in_flight*/: Option<(Token, Request)>,
 }
 
 impl Member {
-    fn streams(&self) -> StreamsHeartbeat {
+    fn streams/*>streams_heartbeat*/(&self) -> StreamsHeartbeat {
         let client = StreamsClient {
             epoch: self.epoch,
             instance: self.instance.map(str::to_owned),
@@ -53,38 +58,42 @@ impl Member {
     }
 }
 
-struct Life {
-    bench: Bench,
+/// Drives a coordinator with random requests and events.
+struct Life/*>RandomHistory*/ {
+    bench/*>harness*/: Bench,
     random: Random,
     members: Vec<Member>,
-    made: u8,
+    /// The counter from which member ids and topic ids are derived.
+    made/*>last_id*/: u8,
 }
 
 impl Life {
     fn new(seed: u64) -> Self {
-        let mut bench = Bench::new();
-        bench.settings.groups.offsets_retention = Duration::from_secs(60 * 60);
-        let mut life = Self {
-            bench,
+        let mut harness = Bench::new();
+        harness.settings.groups.offsets_retention = Duration::from_secs(60 * 60);
+        let mut history = Self {
+            bench: harness,
             random: Random::new(seed),
             members: Vec::new(),
             made: 0,
         };
         for name in TOPICS {
-            life.make_topic(name);
+            history.make_topic(name);
         }
         for index in 0..9 {
-            let member = life.born(GROUPS[index % 3], [None, Some("i"), Some("j")][index / 3]);
-            life.members.push(member);
+            let member = history.born(GROUPS[index % 3], [None, Some("i"), Some("j")][index / 3]);
+            history.members.push(member);
         }
-        life
+        history
     }
 
-    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.random.below(all.len() as u64) as usize]
+    /// Returns a random element.
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.random.below(choices.len() as u64) as usize]
     }
 
-    fn born(&mut self, group: &'static str, instance: Option<&'static str>) -> Member {
+    /// Creates a member that has not joined yet, with a random protocol.
+    fn born/*>new_member*/(&mut self, group: &'static str, instance: Option<&'static str>) -> Member {
         self.made += 1;
         let is_classic = self.random.chance(400);
         Member {
@@ -105,14 +114,15 @@ impl Life {
         }
     }
 
-    fn make_topic(&mut self, name: &str) {
+    /// Creates a topic with a new id, and one to four partitions.
+    fn make_topic/*>create_topic*/(&mut self, name: &str) {
         self.made += 1;
         let topic = (TopicId([self.made; 16]), 1 + self.random.below(4) as u32);
         self.bench.topics.0.insert(name.to_owned(), topic);
     }
 
-    /// Whoever is refused has changed nothing.
-    fn ask(&mut self, request: Request) -> Token {
+    /// Sends a request, and asserts that nothing is stored if it is refused.
+    fn ask/*>send*/(&mut self, request: Request) -> Token {
         let before = self.bench.log.len();
         let token = self.bench.ask(request.clone());
         if self.bench.was_refused(token) {
@@ -121,6 +131,7 @@ impl Life {
         token
     }
 
+    /// Performs one random action.
     fn step(&mut self) {
         let index = self.random.below(self.members.len() as u64) as usize;
         match self.random.below(100) {
@@ -142,16 +153,17 @@ impl Life {
         }
     }
 
-    fn turn(&mut self, index: usize) {
+    /// Lets one member receive its response, keep waiting, or send a request.
+    fn turn/*>step_member*/(&mut self, index: usize) {
         let request = match self.members[index].waits.take() {
             None => self.next_request(index),
             Some((token, request)) => match self.bench.answer(token) {
-                Some(answer) if !self.random.chance(100) => return self.take(index, answer),
+                Some(reply) if !self.random.chance(100) => return self.take(index, reply),
                 None if !self.random.chance(200) => {
                     self.members[index].waits = Some((token, request));
                     return;
                 }
-                // The answer is lost, or late: it asks again.
+                // The response is lost or late, so the member retries.
                 _ => request,
             },
         };
@@ -159,6 +171,7 @@ impl Life {
         self.members[index].waits = Some((token, request));
     }
 
+    /// Builds the request that a member sends next, with a random subscription.
     fn next_request(&mut self, index: usize) -> Request {
         let host = self.pick(&["/10.0.0.1", "/10.0.0.2"]);
         let topics: Vec<&str> = TOPICS
@@ -166,7 +179,7 @@ impl Life {
             .filter(|_| self.random.chance(600))
             .collect();
         let takes_id = self.random.chance(500);
-        let whole = self.random.chance(300);
+        let is_full = self.random.chance(300);
         let pattern = self.pick(&[None, None, None, Some(""), Some("t.*"), Some("a(")]);
         let member = &self.members[index];
         let client = Client {
@@ -180,7 +193,7 @@ impl Life {
             }));
         }
         if !member.is_classic {
-            let whole = whole || member.epoch == 0;
+            let is_full = is_full || member.epoch == 0;
             return Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
                 viewer: None,
                 hold_max: Duration::from_secs(index as u64 % 4 * 3),
@@ -190,9 +203,9 @@ impl Life {
                 epoch: member.epoch,
                 instance: member.instance.map(str::to_owned),
                 rack: None,
-                rebalance_ms: whole.then_some(60_000),
-                topics: whole.then(|| topics.iter().map(|t| (*t).to_owned()).collect()),
-                pattern: pattern.filter(|_| whole).map(str::to_owned),
+                rebalance_ms: is_full.then_some(60_000),
+                topics: is_full.then(|| topics.iter().map(|t| (*t).to_owned()).collect()),
+                pattern: pattern.filter(|_| is_full).map(str::to_owned),
                 assignor: None,
                 owned: Some(member.owned.clone()),
             }));
@@ -219,21 +232,18 @@ impl Life {
         if member.synced {
             return Request::Heartbeat(Heartbeat { group, membership });
         }
-        let each = joined.members.iter().zip(0..);
         Request::Sync(Sync {
             group,
             membership,
             protocol_type: None,
             protocol: None,
-            assignments: each
-                .map(|(member, partition)| (member.id.clone(), all_of_t(&[partition])))
-                .collect(),
+            assignments: one_partition_each(joined),
         })
     }
 
-    fn take(&mut self, index: usize, answer: Result<Reply>) {
+    fn take/*>apply_reply*/(&mut self, index: usize, reply: Result<Reply>) {
         let member = &mut self.members[index];
-        match answer {
+        match reply {
             Ok(Reply::JoinAs(id)) => member.id = id,
             Ok(Reply::Joined(joined)) => {
                 member.id.clone_from(&joined.member);
@@ -241,14 +251,14 @@ impl Life {
                 member.synced = false;
             }
             Ok(Reply::Synced(_)) => member.synced = true,
-            Ok(Reply::Beat(told)) => {
-                member.epoch = told.epoch;
-                member.owned = told.assignment.unwrap_or(std::mem::take(&mut member.owned));
+            Ok(Reply::Beat(response)) => {
+                member.epoch = response.epoch;
+                member.owned = response.assignment.unwrap_or(std::mem::take(&mut member.owned));
             }
-            Ok(Reply::StreamsBeat(told)) => {
-                member.epoch = told.epoch;
-                member.tasks = told.tasks.unwrap_or(std::mem::take(&mut member.tasks));
-                self.bench.make(&told.missing);
+            Ok(Reply::StreamsBeat(response)) => {
+                member.epoch = response.epoch;
+                member.tasks = response.tasks.unwrap_or(std::mem::take(&mut member.tasks));
+                self.bench.make(&response.missing);
             }
             Ok(_) => {}
             Err(Error::RebalanceInProgress) => member.joined = None,
@@ -264,12 +274,13 @@ impl Life {
         }
     }
 
-    /// With or without a word; the next one may speak the other protocol.
+    /// Replaces a member with a new one, which may use another protocol. The old one leaves or
+    /// crashes.
     fn restart(&mut self, index: usize) {
         let group = self.members[index].group;
         let instance = self.members[index].instance;
-        let next = self.born(group, instance);
-        let before = std::mem::replace(&mut self.members[index], next);
+        let successor = self.born(group, instance);
+        let previous = std::mem::replace(&mut self.members[index], successor);
         let epoch = match instance {
             Some(_) => self.pick(&[-1, -2, -2]),
             None => -1,
@@ -278,30 +289,34 @@ impl Life {
             return;
         }
         let instance = instance.map(str::to_owned);
-        self.ask(match before.is_classic {
-            true => Request::Leave(Leave {
+        let leave = if previous.is_classic {
+            Request::Leave(Leave {
                 group: group.to_owned(),
                 members: vec![Leaver {
-                    member: before.id,
+                    member: previous.id,
                     instance,
                 }],
-            }),
-            false if group == "s" => Request::StreamsHeartbeat(Box::new(StreamsHeartbeat {
+            })
+        } else if group == "s" {
+            Request::StreamsHeartbeat(Box::new(StreamsHeartbeat {
                 epoch,
                 topology: None,
-                ..before.streams()
-            })),
-            false => Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
+                ..previous.streams()
+            }))
+        } else {
+            Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
                 epoch,
                 instance,
-                member: before.id,
+                member: previous.id,
                 group: group.to_owned(),
                 ..Client848::new("").request()
-            })),
-        });
+            }))
+        };
+        self.ask(leave);
     }
 
-    fn some_commit(&mut self, index: usize) -> Commit {
+    /// Builds a commit of a random offset, from the member or from outside its group.
+    fn some_commit/*>random_commit*/(&mut self, index: usize) -> Commit {
         let name = self.pick(&TOPICS);
         let offset = self.random.below(1_000) as i64;
         let member = &self.members[index];
@@ -309,12 +324,12 @@ impl Life {
             Some(joined) => joined.generation,
             None => member.epoch,
         };
-        let own = if self.random.chance(500) {
+        let sender = if self.random.chance(500) {
             outside()
         } else {
             membership(generation, &member.id)
         };
-        let mut commit = commit(member.group, own, name, offset);
+        let mut commit = commit(member.group, sender, name, offset);
         if let Some((id, _)) = self.bench.topics.0.get(name) {
             commit.topics[0].id = *id;
         }
@@ -328,7 +343,7 @@ impl Life {
         self.ask(Request::Commit(commit));
     }
 
-    fn stage(&mut self, index: usize) {
+    fn stage/*>commit_in_transaction*/(&mut self, index: usize) {
         let commit = self.some_commit(index);
         let producer = producer(self.random.below(PRODUCERS as u64) as i64);
         self.ask(Request::TransactionalCommit(TransactionalCommit {
@@ -345,10 +360,11 @@ impl Life {
         self.bench.event(Event::Marker(marker));
     }
 
+    /// Grows, deletes or recreates a random topic.
     fn change_topics(&mut self) {
         let name = self.pick(&TOPICS);
-        let gone = self.bench.topics.0.remove(name);
-        match gone {
+        let existing = self.bench.topics.0.remove(name);
+        match existing {
             Some((id, count)) if self.random.chance(500) => {
                 let grown = (id, count + 1);
                 self.bench.topics.0.insert(name.to_owned(), grown);
@@ -364,6 +380,7 @@ impl Life {
         self.bench.event(Event::TopicsChanged);
     }
 
+    /// Deletes a random group, or its offsets of one topic.
     fn delete(&mut self) {
         let group = self.pick(&GROUPS).to_owned();
         let topics = vec![(self.pick(&TOPICS).to_owned(), vec![0, 1])];
@@ -375,20 +392,21 @@ impl Life {
         self.ask(request);
     }
 
-    /// What the living one would say after damage, in records that are as old as those before.
-    fn retold(&mut self) -> Vec<Logged> {
-        let mut retold = self.bench.retold();
-        for logged in &mut retold {
+    /// Returns the records that the live coordinator would write after corruption. The records of
+    /// empty groups keep their original times.
+    fn retold/*>snapshot_log*/(&mut self) -> Vec<Logged> {
+        let mut records = self.bench.retold();
+        for logged in &mut records {
             if let Logged::Record(stored, _, time) = logged
                 && let Ok(key) = OffsetsKey::decode(&stored.key)
             {
-                let of = |id: &str| &self.bench.groups.groups[id].members;
+                let members_of = |id: &str| &self.bench.groups.groups[id].members;
                 let since = match key {
-                    OffsetsKey::ConsumerGroupMetadata(key) => match of(key.group_id) {
+                    OffsetsKey::ConsumerGroupMetadata(key) => match members_of(key.group_id) {
                         Members::Consumer(consumer) => consumer.empty_since(),
                         _ => None,
                     },
-                    OffsetsKey::StreamsGroupMetadata(key) => match of(key.group_id) {
+                    OffsetsKey::StreamsGroupMetadata(key) => match members_of(key.group_id) {
                         Members::Streams(streams) => streams.empty_since(),
                         _ => None,
                     },
@@ -397,29 +415,30 @@ impl Life {
                 *time = since.unwrap_or(*time);
             }
         }
-        retold
+        records
     }
 
-    /// Loads the log in every way that it may be found.
+    /// Asserts that the complete log, two compactions of it, and a snapshot all restore the live
+    /// state.
     fn check(&mut self) {
         let groups = self.bench.groups.groups.iter();
-        let restless = groups.filter(|(_, group)| is_restless(group));
-        let restless: BTreeSet<String> = restless.map(|(id, _)| id.clone()).collect();
-        let living = portrait(&mut self.bench, &restless);
+        let unstored = groups.filter(|(_, group)| is_restless(group));
+        let unstored: BTreeSet<String> = unstored.map(|(id, _)| id.clone()).collect();
+        let live = portrait(&mut self.bench, &unstored);
         let log = self.bench.log.clone();
         let until = self.random.below(stable_until(&log) as u64 + 1) as usize;
-        let found = [
+        let logs = [
             compacted(&log, until, true),
             compacted(&log, until, false),
             log,
             self.retold(),
         ];
-        for log in found {
-            let mut next = self.bench.twin(log);
-            compare(&living, &portrait(&mut next, &restless));
+        for log in logs {
+            let mut restored = self.bench.twin(log);
+            compare(&live, &portrait(&mut restored, &unstored));
             if self.random.chance(50) {
-                // The living one is lost, and with it what it had yet to answer.
-                self.bench = next;
+                // Fail over to the restored coordinator, which loses the pending responses.
+                self.bench = restored;
                 self.members.iter_mut().for_each(|m| m.waits = None);
                 return;
             }
@@ -427,8 +446,16 @@ impl Life {
     }
 }
 
-/// How much of the log is before the first record of an open transaction.
-fn stable_until(log: &[Logged]) -> usize {
+/// Returns a classic leader's assignments, in which each member has one partition of `t`.
+fn one_partition_each(joined: &Joined) -> Vec<(String, Bytes)> {
+    let members = joined.members.iter().zip(0..);
+    members
+        .map(|(member, partition)| (member.id.clone(), all_of_t(&[partition])))
+        .collect()
+}
+
+/// Returns the number of entries before the first record of an open transaction.
+fn stable_until/*>stable_len*/(log: &[Logged]) -> usize {
     let mut open = BTreeMap::new();
     for (index, logged) in log.iter().enumerate() {
         match logged {
@@ -441,19 +468,19 @@ fn stable_until(log: &[Logged]) -> usize {
 }
 
 fn check(seed: u64) {
-    let mut life = Life::new(seed);
+    let mut history = Life::new(seed);
     for step in 0..STEPS {
-        life.step();
+        history.step();
         if step % 20 == 0 {
-            life.check();
+            history.check();
         }
     }
-    life.check();
+    history.check();
 }
 
 #[test]
-fn records_say_what_the_living_coordinator_knows() {
-    // `check(SEED)` replays one that failed.
+fn records_say_what_the_living_coordinator_knows/*>replaying_the_records_restores_the_live_state*/() {
+    // `check(SEED)` repeats a failed run.
     let failed = (0..40).filter(|seed| std::panic::catch_unwind(|| check(*seed)).is_err());
     let failed: Vec<u64> = failed.collect();
     assert!(failed.is_empty(), "seeds {failed:?}");

@@ -1,4 +1,4 @@
-//! State back into records, for a partition that has lost some of them.
+//! Writes the coordinator's whole state as records, for a partition whose log is corrupt.
 
 use corelog_base::ColdSort;
 
@@ -8,26 +8,28 @@ use super::group::{Group, Members};
 use crate::{At, Effect};
 
 impl Groups {
-    pub(super) fn retell_all(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
+    /// Emits records from which a replay restores all groups, offsets and mirror notes.
+    pub(super) fn retell_all/*>snapshot_groups*/(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
         let ids: Vec<String> = self.groups.keys().cloned().collect();
         let mut offsets = Vec::new();
         for id in ids {
-            let told = self.with(&id, at, out, |group, cx| {
+            let group_offsets = self.with(&id, env, effects, |group, cx| {
                 group.retell(cx);
                 group.offsets.retell(&id)
             });
-            offsets.extend(told.expect("it was just found"));
+            offsets.extend(group_offsets.expect("the group was just listed"));
         }
         offsets.extend(self.mirror_notes.retell().map(|record| (0, None, record)));
-        // A transaction decides over older offsets only.
-        offsets.cold_sort_by_key(|(place, ..)| *place);
+        // Keep the order of the commits, because a transaction overwrites only older offsets.
+        offsets.cold_sort_by_key(|(sequence, ..)| *sequence);
+        // Consecutive records of the same producer share one append.
         for (_, producer, record) in offsets {
-            match out.last_mut() {
+            match effects.last_mut() {
                 Some(Effect::Append {
                     records,
                     producer: last,
                 }) if *last == producer => records.push(record),
-                _ => out.push(Effect::Append {
+                _ => effects.push(Effect::Append {
                     records: vec![record],
                     producer,
                 }),
@@ -37,7 +39,8 @@ impl Groups {
 }
 
 impl Group {
-    fn retell(&self, cx: &mut Cx<'_>) {
+    /// Writes the records that restore the group's metadata and members, without its offsets.
+    fn retell/*>snapshot_members*/(&self, cx: &mut Cx<'_>) {
         match &self.members {
             Members::Classic(classic) if classic.was_stored() => cx.store(classic.retell()),
             Members::Classic(_) => {}

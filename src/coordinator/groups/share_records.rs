@@ -1,4 +1,4 @@
-//! What a share group leaves in `__consumer_offsets`, and back.
+//! Encodes and replays the records of share groups in `__consumer_offsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,11 +21,11 @@ use super::records::made;
 use super::share::{Member, Share};
 use crate::Stored;
 
-fn stored(key: Bytes, value: Option<Bytes>) -> Stored {
+fn stored/*>new_record*/(key: Bytes, value: Option<Bytes>) -> Stored {
     Stored { key, value }
 }
 
-/// The key of a group's record.
+/// Defines a function that encodes the key of a group's record.
 macro_rules! group_key {
     ($name:ident, $key:ident) => {
         fn $name(group_id: &str) -> Bytes {
@@ -34,7 +34,7 @@ macro_rules! group_key {
     };
 }
 
-/// The key of a member's record.
+/// Defines a function that encodes the key of a member's record.
 macro_rules! member_key {
     ($name:ident, $key:ident) => {
         fn $name(group_id: &str, member_id: &str) -> Bytes {
@@ -49,12 +49,13 @@ macro_rules! member_key {
 
 group_key!(epoch_key, ShareGroupMetadataKey);
 group_key!(target_epoch_key, ShareGroupTargetAssignmentMetadataKey);
-group_key!(begun_key, ShareGroupStatePartitionMetadataKey);
+group_key!(initialized_partitions_key, ShareGroupStatePartitionMetadataKey);
 member_key!(member_key, ShareGroupMemberMetadataKey);
 member_key!(target_key, ShareGroupTargetAssignmentMemberKey);
 member_key!(current_key, ShareGroupCurrentMemberAssignmentKey);
 
-fn partitions(assignment: &Assignment) -> Array<'static, MemberTopicPartitions<'static>> {
+/// Converts an assignment to the form in which records store it.
+fn partitions/*>assignment_to_wire*/(assignment: &Assignment) -> Array<'static, MemberTopicPartitions<'static>> {
     let topics = assignment.topics();
     topics
         .map(|(topic_id, partitions)| MemberTopicPartitions {
@@ -64,17 +65,18 @@ fn partitions(assignment: &Assignment) -> Array<'static, MemberTopicPartitions<'
         .collect()
 }
 
-fn assignment(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
-    let mut all = Assignment::default();
+/// Converts the partitions of a record to an assignment.
+fn assignment/*>assignment_from_wire*/(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
+    let mut assigned = Assignment::default();
     for topic in topics.iter() {
         for partition in topic.partitions.iter() {
-            all.insert(topic.topic_id, partition);
+            assigned.insert(topic.topic_id, partition);
         }
     }
-    all
+    assigned
 }
 
-pub(super) fn epoch(group: &str, epoch: i32) -> Stored {
+pub(super) fn epoch/*>group_epoch_record*/(group: &str, epoch: i32) -> Stored {
     let value = ShareGroupMetadataValue {
         epoch,
         metadata_hash: 0,
@@ -82,60 +84,65 @@ pub(super) fn epoch(group: &str, epoch: i32) -> Stored {
     stored(epoch_key(group), Some(made(value.encode(0))))
 }
 
-pub(super) fn no_epoch(group: &str) -> Stored {
+pub(super) fn no_epoch/*>group_epoch_tombstone*/(group: &str) -> Stored {
     stored(epoch_key(group), None)
 }
 
-pub(super) fn target_epoch(group: &str, assignment_epoch: i32) -> Stored {
+/// Returns the record of the epoch for which the target assignment was computed.
+pub(super) fn target_epoch/*>target_epoch_record*/(group: &str, assignment_epoch: i32) -> Stored {
     let value = ShareGroupTargetAssignmentMetadataValue { assignment_epoch };
     stored(target_epoch_key(group), Some(made(value.encode(0))))
 }
 
-pub(super) fn no_target_epoch(group: &str) -> Stored {
+pub(super) fn no_target_epoch/*>target_epoch_tombstone*/(group: &str) -> Stored {
     stored(target_epoch_key(group), None)
 }
 
-pub(super) fn member(group: &str, id: &str, member: &Member) -> Stored {
+/// Returns the record of a member's client, rack and subscription.
+pub(super) fn member/*>member_record*/(group: &str, member_id: &str, member: &Member) -> Stored {
     let value = ShareGroupMemberMetadataValue {
         rack_id: member.rack.as_deref(),
         client_id: &member.client.id,
         client_host: &member.client.host,
         subscribed_topic_names: member.topics.iter().map(String::as_str).collect(),
     };
-    stored(member_key(group, id), Some(made(value.encode(0))))
+    stored(member_key(group, member_id), Some(made(value.encode(0))))
 }
 
-pub(super) fn no_member(group: &str, id: &str) -> Stored {
-    stored(member_key(group, id), None)
+pub(super) fn no_member/*>member_tombstone*/(group: &str, member_id: &str) -> Stored {
+    stored(member_key(group, member_id), None)
 }
 
-pub(super) fn target(group: &str, id: &str, assignment: &Assignment) -> Stored {
+pub(super) fn target/*>target_assignment_record*/(group: &str, member_id: &str, assignment: &Assignment) -> Stored {
     let value = ShareGroupTargetAssignmentMemberValue {
         topic_partitions: partitions(assignment),
     };
-    stored(target_key(group, id), Some(made(value.encode(0))))
+    stored(target_key(group, member_id), Some(made(value.encode(0))))
 }
 
-pub(super) fn no_target(group: &str, id: &str) -> Stored {
-    stored(target_key(group, id), None)
+pub(super) fn no_target/*>target_assignment_tombstone*/(group: &str, member_id: &str) -> Stored {
+    stored(target_key(group, member_id), None)
 }
 
-pub(super) fn current(group: &str, id: &str, member: &Member) -> Stored {
+/// Returns the record of a member's epochs and current assignment.
+pub(super) fn current/*>current_assignment_record*/(group: &str, member_id: &str, member: &Member) -> Stored {
     let value = ShareGroupCurrentMemberAssignmentValue {
         member_epoch: member.epoch,
         previous_member_epoch: member.previous,
+        // 0 is Kafka's state `STABLE`. A member of a share group never waits for a revocation.
         state: 0,
         assigned_partitions: partitions(&member.assigned),
     };
-    stored(current_key(group, id), Some(made(value.encode(0))))
+    stored(current_key(group, member_id), Some(made(value.encode(0))))
 }
 
-pub(super) fn no_current(group: &str, id: &str) -> Stored {
-    stored(current_key(group, id), None)
+pub(super) fn no_current/*>current_assignment_tombstone*/(group: &str, member_id: &str) -> Stored {
+    stored(current_key(group, member_id), None)
 }
 
-pub(super) fn begun(group: &str, begun: &BTreeMap<TopicId, (String, BTreeSet<i32>)>) -> Stored {
-    let topics = begun.iter();
+/// Returns the record of the partitions in which the group has state.
+pub(super) fn begun/*>initialized_partitions_record*/(group: &str, initialized: &BTreeMap<TopicId, (String, BTreeSet<i32>)>) -> Stored {
+    let topics = initialized.iter();
     let value = ShareGroupStatePartitionMetadataValue {
         initialized_topics: topics
             .map(
@@ -148,15 +155,15 @@ pub(super) fn begun(group: &str, begun: &BTreeMap<TopicId, (String, BTreeSet<i32
             .collect(),
         ..Default::default()
     };
-    stored(begun_key(group), Some(made(value.encode(0))))
+    stored(initialized_partitions_key(group), Some(made(value.encode(0))))
 }
 
-pub(super) fn no_begun(group: &str) -> Stored {
-    stored(begun_key(group), None)
+pub(super) fn no_begun/*>initialized_partitions_tombstone*/(group: &str) -> Stored {
+    stored(initialized_partitions_key(group), None)
 }
 
-/// The share group that a key is about.
-pub(super) fn group_of<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
+/// Returns the group id in a key, or None if the key is not that of a share group record.
+pub(super) fn group_of/*>group_id_of*/<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
     match key {
         OffsetsKey::ShareGroupMemberMetadata(key) => Some(key.group_id),
         OffsetsKey::ShareGroupMetadata(key) => Some(key.group_id),
@@ -169,7 +176,7 @@ pub(super) fn group_of<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
 }
 
 impl Share {
-    /// Takes a record that is about this group.
+    /// Applies one of this group's records or tombstones from the log.
     pub(super) fn replay(
         &mut self,
         key: &OffsetsKey<'_>,

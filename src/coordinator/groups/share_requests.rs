@@ -1,4 +1,4 @@
-//! Requests about share groups.
+//! Validates the requests of share groups, and routes them to their group.
 
 use corelog_base::TopicId;
 
@@ -7,80 +7,85 @@ use super::{Groups, Reply, ShareHeartbeat};
 use crate::{At, Effect, Error, Result, Token};
 
 impl ShareHeartbeat {
-    /// What an invalid request lacks; None if nothing is wrong with it.
-    pub fn flaw(&self) -> Option<&'static str> {
-        let reads = self.topics.as_ref().is_some_and(|all| !all.is_empty());
+    /// Returns the reason why the request is invalid, or None if it is valid.
+    pub fn flaw/*>validation_error*/(&self) -> Option<&'static str> {
+        let has_topics = self.topics.as_ref().is_some_and(|topics| !topics.is_empty());
         match self.epoch {
             _ if self.member.is_empty() => Some("the member's id is missing"),
-            ..=-2 => Some("the member's epoch is -1, 0 or above"),
-            0 if !reads => Some("a member that joins (epoch 0) names topics"),
+            ..=-2 => Some("the member's epoch must be -1, 0 or above"),
+            0 if !has_topics => Some("a member that joins (epoch 0) must subscribe to topics"),
             _ => None,
         }
     }
 }
 
 impl Groups {
-    pub(super) fn share(
+    /// Handles ShareGroupHeartbeat. A joining member creates the group if necessary.
+    pub(super) fn share/*>share_heartbeat*/(
         &mut self,
-        at: &At<'_>,
-        beat: &ShareHeartbeat,
+        env: &At<'_>,
+        request: &ShareHeartbeat,
         token: Token,
-        out: &mut Vec<Effect>,
+        effects: &mut Vec<Effect>,
     ) -> Result<()> {
-        if beat.flaw().is_some() {
+        if request.flaw().is_some() {
             return Err(Error::InvalidRequest);
         }
-        if beat.epoch == 0 {
-            self.ensure(&beat.group, at.wall)?;
+        if request.epoch == 0 {
+            self.ensure(&request.group, env.wall)?;
         }
-        let stepped = self.with(&beat.group, at, out, |group, cx| {
-            let told = group.share(beat, cx);
-            cx.reply(token, told.map(Reply::Beat));
+        let result = self.with(&request.group, env, effects, |group, cx| {
+            let response = group.share(request, cx);
+            cx.reply(token, response.map(Reply::Beat));
         });
-        self.forget(&beat.group);
-        stepped
+        self.forget(&request.group);
+        result
     }
 
-    pub(super) fn begin_shared(
+    /// Records that an empty share group has state in these partitions, and creates the group if
+    /// necessary.
+    pub(super) fn begin_shared/*>initialize_share_partitions*/(
         &mut self,
-        at: &At<'_>,
-        id: &str,
-        places: &[(TopicId, i32)],
+        env: &At<'_>,
+        group_id: &str,
+        partitions: &[(TopicId, i32)],
         token: Token,
-        out: &mut Vec<Effect>,
+        effects: &mut Vec<Effect>,
     ) -> Result<()> {
-        self.ensure(id, at.wall)?;
-        let stepped = self.with(id, at, out, |group, cx| {
-            let begun = group.begin_shared(places, cx);
-            cx.reply(token, begun.map(|()| Reply::Done));
+        self.ensure(group_id, env.wall)?;
+        let result = self.with(group_id, env, effects, |group, cx| {
+            let outcome = group.begin_shared(partitions, cx);
+            cx.reply(token, outcome.map(|()| Reply::Done));
         });
-        self.forget(id);
-        stepped
+        self.forget(group_id);
+        result
     }
 
-    pub(super) fn describe_share(&self, at: &At<'_>, id: &str) -> Result<Reply> {
-        let group = self.groups.get(id).ok_or(Error::GroupNotFound)?;
+    /// Handles ShareGroupDescribe. A group of another type is reported as not found.
+    pub(super) fn describe_share(&self, env: &At<'_>, group_id: &str) -> Result<Reply> {
+        let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         match &group.members {
-            Members::Share(share) => Ok(Reply::DescribedShare(share.describe(at.topics))),
+            Members::Share(share) => Ok(Reply::DescribedShare(share.describe(env.topics))),
             _ => Err(Error::GroupNotFound),
         }
     }
 
-    pub(super) fn forget_shared(
+    /// Records that a share group no longer has state in a topic. The group must be empty.
+    pub(super) fn forget_shared/*>remove_share_topic*/(
         &mut self,
-        at: &At<'_>,
-        id: &str,
+        env: &At<'_>,
+        group_id: &str,
         topic: TopicId,
         token: Token,
-        out: &mut Vec<Effect>,
+        effects: &mut Vec<Effect>,
     ) -> Result<()> {
-        let known = self.groups.get(id).ok_or(Error::GroupNotFound)?;
-        match &known.members {
-            Members::Share(_) if known.is_empty() => {}
+        let existing = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
+        match &existing.members {
+            Members::Share(_) if existing.is_empty() => {}
             Members::Share(_) => return Err(Error::NonEmptyGroup),
             _ => return Err(Error::GroupNotFound),
         }
-        self.with(id, at, out, |group, cx| {
+        self.with(group_id, env, effects, |group, cx| {
             if let Members::Share(share) = &mut group.members {
                 share.forget_topic(topic, cx);
             }

@@ -1,5 +1,5 @@
-//! Where a member stands in a group whose coordinator assigns, and its next step to its target. What it has may be
-//! partitions (KIP-848), or tasks in their roles (KIP-1071).
+//! Reconciles a member's current assignment with its target, in groups where the coordinator
+//! assigns. An assignment consists of partitions (KIP-848), or of tasks in their roles (KIP-1071).
 
 use std::collections::BTreeMap;
 
@@ -7,75 +7,81 @@ use corelog_base::CollectTree;
 
 use crate::{Error, Result};
 
-/// The epoch of a static member that is away.
-pub(super) const AWAY: i32 = -2;
+/// The epoch of a static member that has left temporarily, and keeps its assignment.
+pub(super) const AWAY/*>STATIC_LEAVE_EPOCH*/: i32 = -2;
 
-/// How far a member is on its way to its target.
+/// The progress of a member towards its target assignment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Phase {
-    /// It has what it is to have.
+pub(super) enum Phase/*>ReconciliationPhase*/ {
+    /// The member has the full assignment of its epoch.
     #[default]
     Stable,
-    /// It has yet to say that it let go of something.
+    /// The member has yet to confirm a revocation.
     Unrevoked,
-    /// Others have yet to let go of what it is to have.
+    /// Other members have yet to release part of this member's target.
     Unreleased,
 }
 
-/// What a member has, or is to have.
-pub(super) trait Held: Clone + Default + PartialEq {
-    /// One of those of which it counts since when a member has it.
-    type One: Clone + Ord;
+/// A set of partitions or tasks that can be assigned to a member.
+pub(super) trait Held/*>AssignmentSet*/: Clone + Default + PartialEq {
+    /// A partition or task, for which the epoch of its assignment is tracked.
+    type One/*>Element*/: Clone + Ord;
 
     fn is_empty(&self) -> bool;
-    fn and(&self, other: &Self) -> Self;
-    fn minus(&self, other: &Self) -> Self;
-    fn plus(&self, other: &Self) -> Self;
-    fn dated(&self) -> impl Iterator<Item = Self::One>;
+    fn and/*>intersection*/(&self, other: &Self) -> Self;
+    fn minus/*>difference*/(&self, other: &Self) -> Self;
+    fn plus/*>union*/(&self, other: &Self) -> Self;
+    /// Returns the elements whose assignment epoch is tracked: all partitions, or the active tasks.
+    fn dated/*>tracked_elements*/(&self) -> impl Iterator<Item = Self::One>;
 }
 
-/// Where a member stands.
+/// A member's epoch and current assignment, on its way to the target assignment.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Standing<H: Held> {
-    /// -2 for a static member that is away.
+pub(super) struct Standing/*>ReconciliationState*/<H: Held> {
+    /// The member epoch, or [`AWAY`] for a static member that has left temporarily.
     pub(super) epoch: i32,
-    pub(super) previous: i32,
+    /// The epoch before the current one, which may still be accepted if a response was lost.
+    pub(super) previous/*>previous_epoch*/: i32,
     pub(super) phase: Phase,
+    /// The elements that the member may use.
     pub(super) assigned: H,
-    /// To be let go of.
+    /// The elements that the member must give up, and owns until it confirms that.
     pub(super) revoking: H,
-    /// Since which epoch it has each one, those to be let go of too.
-    pub(super) since: BTreeMap<H::One, i32>,
+    /// The epoch in which each element was assigned, including those being revoked.
+    pub(super) since/*>assignment_epochs*/: BTreeMap<H::One, i32>,
 }
 
-/// What a step depends on.
-pub(super) struct Target<'a, H> {
+/// The inputs to one step of a member's reconciliation.
+pub(super) struct Target/*>ReconciliationInput*/<'a, H> {
+    /// The epoch of the target assignment.
     pub(super) epoch: i32,
+    /// The member's target assignment.
     pub(super) assigned: &'a H,
-    /// What the member says that it has; None if it does not say.
+    /// The elements that the member reports as owned, or None if its heartbeat omits them.
     pub(super) owned: Option<&'a H>,
-    /// What others leave it of this.
-    pub(super) free: &'a dyn Fn(&H) -> H,
+    /// Returns the part of a set that no other member still owns.
+    pub(super) free/*>filter_available*/: &'a dyn Fn(&H) -> H,
 }
 
 impl<H: Held> Standing<H> {
-    /// Whether it has all that it is to have as of this epoch.
-    pub(super) fn is_settled(&self, epoch: i32) -> bool {
+    /// Returns whether the member has its full assignment for the target `epoch`.
+    pub(super) fn is_settled/*>is_reconciled*/(&self, epoch: i32) -> bool {
         self.phase == Phase::Stable && self.epoch == epoch
     }
 
-    /// What it did not have before is its own since this epoch.
-    pub(super) fn dated(mut self, epoch: i32) -> Self {
-        let known = std::mem::take(&mut self.since);
-        let held = self.assigned.dated().chain(self.revoking.dated());
-        let since = |one: &H::One| known.get(one).copied().unwrap_or(epoch);
-        self.since = held.map(|one| (one.clone(), since(&one))).collect_tree();
+    /// Updates the assignment epochs: new elements get `epoch`, and those no longer owned are
+    /// dropped.
+    pub(super) fn dated/*>with_assignment_epochs*/(mut self, epoch: i32) -> Self {
+        let previous = std::mem::take(&mut self.since);
+        let elements = self.assigned.dated().chain(self.revoking.dated());
+        let since = |element: &H::One| previous.get(element).copied().unwrap_or(epoch);
+        self.since = elements.map(|element| (element.clone(), since(&element))).collect_tree();
         self
     }
 
-    /// Of a static member that is not there: it has nothing to let go of, and keeps the rest for its
-    /// successor, whatever epoch that begins with.
-    pub(super) fn left_at(&self, epoch: i32) -> Self {
+    /// Returns the state in `epoch` of a static member that has left. It has nothing to revoke, and
+    /// keeps its assignment for its successor.
+    pub(super) fn left_at/*>after_static_leave*/(&self, epoch: i32) -> Self {
         let kept = Self {
             epoch,
             previous: 0,
@@ -84,12 +90,15 @@ impl<H: Held> Standing<H> {
             revoking: H::default(),
             since: BTreeMap::new(),
         };
+        // Date the elements to epoch 0, so that they count in whichever epoch the successor begins.
         kept.dated(0)
     }
 
-    /// Where the member stands next. What it must let go of comes first; until it has said that it did, it stays in
-    /// its epoch. Then it gets what is free.
-    pub(super) fn next(&self, target: &Target<'_, H>) -> Self {
+    /// Returns the member's state after one step towards its target.
+    ///
+    /// Revocations come first, and the member stays in its epoch until it confirms them. It then
+    /// receives the part of its target that is available.
+    pub(super) fn next/*>reconcile*/(&self, target: &Target<'_, H>) -> Self {
         match self.phase {
             _ if self.is_settled(target.epoch) => self.clone(),
             Phase::Unrevoked if still_has(&self.revoking, target.owned) => self.clone(),
@@ -97,20 +106,22 @@ impl<H: Held> Standing<H> {
         }
     }
 
+    /// Starts a revocation if the member owns elements outside its target. Otherwise moves it to
+    /// the target epoch, and grants the available elements.
     fn advance(&self, target: &Target<'_, H>) -> Self {
-        let keeps = self.assigned.and(target.assigned);
+        let retained = self.assigned.and(target.assigned);
         let revoking = self.assigned.minus(target.assigned);
         if !revoking.is_empty() && still_has(&revoking, target.owned) {
             return Self {
                 phase: Phase::Unrevoked,
-                assigned: keeps,
+                assigned: retained,
                 revoking,
                 ..self.clone()
             }
             .dated(target.epoch);
         }
-        let wanted = target.assigned.minus(&self.assigned);
-        let granted = (target.free)(&wanted);
+        let missing = target.assigned.minus(&self.assigned);
+        let granted = (target.free)(&missing);
         Self {
             epoch: target.epoch,
             previous: if self.epoch == target.epoch {
@@ -118,12 +129,12 @@ impl<H: Held> Standing<H> {
             } else {
                 self.epoch
             },
-            phase: if granted == wanted {
+            phase: if granted == missing {
                 Phase::Stable
             } else {
                 Phase::Unreleased
             },
-            assigned: keeps.plus(&granted),
+            assigned: retained.plus(&granted),
             revoking: H::default(),
             since: self.since.clone(),
         }
@@ -131,62 +142,72 @@ impl<H: Held> Standing<H> {
     }
 }
 
-/// Whether a member that says this may still have some of them.
-fn still_has<H: Held>(revoking: &H, owned: Option<&H>) -> bool {
+/// Returns whether a member may still own any of `revoking`. That is assumed if it has not reported
+/// what it owns.
+fn still_has/*>may_still_own*/<H: Held>(revoking: &H, owned: Option<&H>) -> bool {
     owned.is_none_or(|owned| !owned.and(revoking).is_empty())
 }
 
-/// Who a heartbeat says that it is from.
-pub(super) struct Claim<'a> {
-    pub(super) member: &'a str,
-    pub(super) instance: Option<&'a str>,
+/// The identity and epoch that a heartbeat states.
+pub(super) struct Claim/*>HeartbeatSender*/<'a> {
+    pub(super) member/*>member_id*/: &'a str,
+    pub(super) instance/*>instance_id*/: Option<&'a str>,
     pub(super) epoch: i32,
 }
 
-pub(super) trait Seat {
-    type Held: Held;
+/// A member of a consumer or Streams group, as [`admit`] needs to see it.
+pub(super) trait Seat/*>ReconciledMember*/ {
+    /// The type of the member's assignment.
+    type Held/*>Assigned*/: Held;
 
-    fn standing(&self) -> &Standing<Self::Held>;
+    /// Returns the member's epoch and current assignment.
+    fn standing/*>reconciliation*/(&self) -> &Standing<Self::Held>;
 
-    /// Whether another member may come in place of this static one.
-    fn is_released(&self) -> bool {
+    /// Returns whether another member may take over this static member's instance id.
+    fn is_released/*>is_replaceable*/(&self) -> bool {
         self.standing().epoch == AWAY
     }
 }
 
-/// Whether a member may be here, in its epoch. `statics` are members by their instance.
-pub(super) fn admit<M: Seat>(
-    claim: &Claim<'_>,
+/// Checks a heartbeat's member id, instance id and epoch, and the group's capacity for a new
+/// member.
+///
+/// `static_members` maps instance ids to member ids. `owned` returns the elements that the
+/// heartbeat reports.
+pub(super) fn admit/*>validate_sender*/<M: Seat>(
+    sender: &Claim<'_>,
     members: &BTreeMap<String, M>,
-    statics: &BTreeMap<String, String>,
+    static_members: &BTreeMap<String, String>,
     members_max: u32,
     owned: impl FnOnce() -> Option<M::Held>,
 ) -> Result<()> {
-    let epoch = claim.epoch;
-    match claim.instance.map(|instance| statics.get(instance)) {
-        Some(Some(holder)) if *holder != claim.member => {
-            return match members.get(holder).is_none_or(Seat::is_released) {
-                _ if epoch != 0 => Err(Error::FencedInstance),
-                true => Ok(()),
-                false => Err(Error::UnreleasedInstance),
+    let epoch = sender.epoch;
+    match sender.instance.map(|instance| static_members.get(instance)) {
+        Some(Some(current_id)) if *current_id != sender.member => {
+            return if epoch != 0 {
+                Err(Error::FencedInstance)
+            } else if members.get(current_id).is_none_or(Seat::is_released) {
+                Ok(())
+            } else {
+                Err(Error::UnreleasedInstance)
             };
         }
         Some(None) if epoch != 0 => return Err(Error::UnknownMember),
         _ => {}
     }
-    let Some(member) = members.get(claim.member) else {
+    let Some(member) = members.get(sender.member) else {
         return match epoch {
-            0 if u32::try_from(members.len()).is_ok_and(|n| n < members_max) => Ok(()),
+            0 if u32::try_from(members.len()).is_ok_and(|count| count < members_max) => Ok(()),
             0 => Err(Error::GroupFull),
             _ => Err(Error::UnknownMember),
         };
     };
-    let standing = member.standing();
-    // One that starts anew has nothing; one that did not hear the last answer is an epoch behind, and has no more
-    // than it had been told of.
-    let within = |owned: M::Held| owned.minus(&standing.assigned).is_empty();
-    let behind = || epoch == standing.previous && owned().is_some_and(within);
-    if epoch == 0 || epoch == standing.epoch || epoch < standing.epoch && behind() {
+    let state = member.standing();
+    // A member that rejoins with epoch 0 owns nothing. A member that missed the last response has
+    // its previous epoch, and may own no more than it is assigned.
+    let is_subset = |owned: M::Held| owned.minus(&state.assigned).is_empty();
+    let missed_last_response = || epoch == state.previous && owned().is_some_and(is_subset);
+    if epoch == 0 || epoch == state.epoch || epoch < state.epoch && missed_last_response() {
         Ok(())
     } else {
         Err(Error::FencedMemberEpoch)

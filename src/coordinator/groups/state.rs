@@ -1,4 +1,4 @@
-//! The groups of one partition.
+//! The coordinator of one partition's groups: dispatches requests, and runs timers and expiry.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -17,38 +17,40 @@ use crate::{
     Request as AnyRequest, Result, Token, Topics,
 };
 
-/// Groups of one partition; beyond it, new ones are refused.
+/// The maximum number of groups per partition. Further groups are refused.
 const GROUPS_MAX: usize = 200_000;
-/// How often all groups are looked through for offsets that have outlived their use.
-const EXPIRY: Duration = Duration::from_secs(10 * 60);
-/// How many groups one step looks through.
-const EXPIRY_GROUPS: usize = 100;
+/// The time between two scans of all groups for expired offsets.
+const EXPIRY/*>EXPIRY_INTERVAL*/: Duration = Duration::from_secs(10 * 60);
+/// The number of groups that one step scans for expired offsets.
+const EXPIRY_GROUPS/*>EXPIRY_GROUPS_PER_STEP*/: usize = 100;
 
-/// See the module.
-pub struct Groups {
+/// The state machine for all groups and offsets in one partition of `__consumer_offsets`.
+pub struct Groups/*>GroupCoordinator*/ {
     random: Random,
     pub(super) groups: BTreeMap<String, Group>,
-    /// Groups by when they are to be looked at.
+    /// The next deadline of each group that has one, with the group's id.
     timers: BTreeSet<(Monotonic, String)>,
-    /// Groups that a producer's open transaction has offsets for.
-    pub(super) producers: BTreeMap<ProducerId, BTreeSet<String>>,
-    /// Commits so far, replayed ones too.
-    pub(super) commits: u64,
-    /// At most one that is begun, and one that is not.
-    pub(super) gone: VecDeque<Gone>,
+    /// The groups in which each producer's open transaction has pending offsets.
+    pub(super) producers/*>groups_by_producer*/: BTreeMap<ProducerId, BTreeSet<String>>,
+    /// The sequence number of the latest offset commit, including replayed ones.
+    pub(super) commits/*>commit_sequence*/: u64,
+    /// The scans that remove offsets of deleted topics. At most one has begun, and one waits.
+    pub(super) gone/*>deleted_topic_sweeps*/: VecDeque<Gone>,
     pub(super) mirror_notes: MirrorNotes,
     expiry: Expiry,
 }
 
-/// Where the look through all groups stands.
+/// The progress of the periodic scan of all groups for expired offsets.
 #[derive(Default)]
-struct Expiry {
-    at: Option<Monotonic>,
-    /// The last group that was looked at.
-    after: Option<String>,
+struct Expiry/*>ExpirySweep*/ {
+    /// The time from which the next step is due. None until the coordinator has loaded.
+    at/*>due*/: Option<Monotonic>,
+    /// The last group that the current scan has examined.
+    after/*>last_group*/: Option<String>,
 }
 
 impl Groups {
+    /// Creates a coordinator without groups. `seed` determines the generated member ids.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed),
@@ -62,325 +64,350 @@ impl Groups {
         }
     }
 
-    /// A step of one group that is there.
-    pub(super) fn with<O>(
+    /// Runs `step` on an existing group, then updates the group's timer and emits its records and
+    /// replies.
+    ///
+    /// # Errors
+    /// `GroupNotFound`.
+    pub(super) fn with/*>with_group*/<O>(
         &mut self,
-        id: &str,
-        at: &At<'_>,
-        out: &mut Vec<Effect>,
+        group_id: &str,
+        env: &At<'_>,
+        effects: &mut Vec<Effect>,
         step: impl FnOnce(&mut Group, &mut Cx<'_>) -> O,
     ) -> Result<O> {
-        let group = self.groups.get_mut(id).ok_or(Error::GroupNotFound)?;
-        let mut cx = Cx::new(at, &mut self.random, id);
-        let done = step(group, &mut cx);
+        let group = self.groups.get_mut(group_id).ok_or(Error::GroupNotFound)?;
+        let mut cx = Cx::new(env, &mut self.random, group_id);
+        let output = step(group, &mut cx);
         if let Members::Consumer(consumer) = &mut group.members {
             consumer.finish_step(&mut cx);
         }
         let wake = cx.wake;
+        // A timer only moves earlier. If it fires too early, the tick schedules the next one.
         if let Some(wake) = wake
-            && group.scheduled.is_none_or(|known| wake < known)
+            && group.scheduled.is_none_or(|scheduled| wake < scheduled)
         {
-            if let Some(known) = group.scheduled.replace(wake) {
-                self.timers.remove(&(known, id.to_owned()));
+            if let Some(scheduled) = group.scheduled.replace(wake) {
+                self.timers.remove(&(scheduled, group_id.to_owned()));
             }
-            self.timers.insert((wake, id.to_owned()));
+            self.timers.insert((wake, group_id.to_owned()));
         }
-        cx.finish(out);
-        Ok(done)
+        cx.finish(effects);
+        Ok(output)
     }
 
-    /// Makes a group if there is none.
-    pub(super) fn ensure(&mut self, id: &str, wall: TimestampMs) -> Result<()> {
-        if id.is_empty() {
+    /// Creates an empty group in memory, unless it exists.
+    ///
+    /// # Errors
+    /// `InvalidGroupId` for an empty id; `Unavailable` if there are too many groups.
+    pub(super) fn ensure/*>ensure_group*/(&mut self, group_id: &str, wall: TimestampMs) -> Result<()> {
+        if group_id.is_empty() {
             return Err(Error::InvalidGroupId);
         }
-        if !self.groups.contains_key(id) {
+        if !self.groups.contains_key(group_id) {
             if self.groups.len() >= GROUPS_MAX {
                 return Err(Error::Unavailable);
             }
-            self.groups.insert(id.to_owned(), Group::new(id, wall));
+            self.groups.insert(group_id.to_owned(), Group::new(group_id, wall));
         }
         Ok(())
     }
 
-    /// Forgets a group of which nothing is left, as one that a refused request has made.
-    pub(super) fn forget(&mut self, id: &str) {
-        if self.groups.get(id).is_some_and(Group::is_forgotten)
-            && let Some(group) = self.groups.remove(id)
-            && let Some(at) = group.scheduled
+    /// Drops a group that has no members, offsets or records, such as one that a refused request
+    /// has created.
+    pub(super) fn forget/*>drop_if_disposable*/(&mut self, group_id: &str) {
+        if self.groups.get(group_id).is_some_and(Group::is_forgotten)
+            && let Some(group) = self.groups.remove(group_id)
+            && let Some(deadline) = group.scheduled
         {
-            self.timers.remove(&(at, id.to_owned()));
+            self.timers.remove(&(deadline, group_id.to_owned()));
         }
     }
 
-    fn request(&mut self, at: &At<'_>, token: Token, request: Request, out: &mut Vec<Effect>) {
+    /// Dispatches a request to its handler, and replies with the error if the handler returns one.
+    fn request/*>handle_request*/(&mut self, env: &At<'_>, token: Token, request: Request, effects: &mut Vec<Effect>) {
         let reply = match request {
-            Request::Join(join) => self.join(at, &join, token, out),
-            Request::Sync(sync) => self.member(&sync.group, at, out, |group, cx| {
+            Request::Join(join) => self.join(env, &join, token, effects),
+            Request::Sync(sync) => self.member(&sync.group, env, effects, |group, cx| {
                 group.sync(&sync, token, cx);
             }),
-            Request::Leave(leave) => self.member(&leave.group, at, out, |group, cx| {
+            Request::Leave(leave) => self.member(&leave.group, env, effects, |group, cx| {
                 group.leave(&leave, token, cx);
             }),
-            Request::Heartbeat(heartbeat) => self.member(&heartbeat.group, at, out, |group, cx| {
+            Request::Heartbeat(heartbeat) => self.member(&heartbeat.group, env, effects, |group, cx| {
                 group.heartbeat(&heartbeat, token, cx);
             }),
-            Request::ConsumerHeartbeat(beat) => self.beat(at, &beat, token, out),
+            Request::ConsumerHeartbeat(request) => self.beat(env, &request, token, effects),
             Request::DescribeConsumer(group) => {
-                answer(token, self.describe_consumer(at, &group), out)
+                answer(token, self.describe_consumer(env, &group), effects)
             }
-            Request::ShareHeartbeat(beat) => self.share(at, &beat, token, out),
-            Request::StreamsHeartbeat(beat) => self.streams(at, &beat, token, out),
+            Request::ShareHeartbeat(request) => self.share(env, &request, token, effects),
+            Request::StreamsHeartbeat(request) => self.streams(env, &request, token, effects),
             Request::DescribeStreams(group) => {
-                answer(token, self.describe_streams(at, &group), out)
+                answer(token, self.describe_streams(env, &group), effects)
             }
-            Request::DescribeShare(group) => answer(token, self.describe_share(at, &group), out),
+            Request::DescribeShare(group) => answer(token, self.describe_share(env, &group), effects),
             Request::BeginShared { group, places } => {
-                self.begin_shared(at, &group, &places, token, out)
+                self.begin_shared(env, &group, &places, token, effects)
             }
             Request::ForgetShared { group, topic } => {
-                self.forget_shared(at, &group, topic, token, out)
+                self.forget_shared(env, &group, topic, token, effects)
             }
-            Request::Commit(commit) => self.commit(at, &commit, Committer::Client, token, out),
+            Request::Commit(commit) => self.commit(env, &commit, Committer::Client, token, effects),
             Request::MirrorCommit(commit) => {
-                self.commit(at, &commit, Committer::Mirror, token, out)
+                self.commit(env, &commit, Committer::Mirror, token, effects)
             }
-            Request::MirrorRead(group) => answer(token, Ok(self.read_for_mirror(at, &group)), out),
-            Request::MirrorWrite(write) => self.write_for_mirror(at, &write, token, out),
-            Request::TransactionalCommit(commit) => self.commit_pending(at, &commit, token, out),
-            Request::Fetch(fetch) => answer(token, self.fetch(at, &fetch), out),
-            Request::List(list) => answer(token, Ok(self.list(&list)), out),
-            Request::Describe(group) => answer(token, self.describe(&group), out),
-            Request::Delete(group) => self.delete(at, &group, token, out),
-            Request::DeleteOffsets(delete) => self.delete_offsets(at, &delete, token, out),
+            Request::MirrorRead(group) => answer(token, Ok(self.read_for_mirror(env, &group)), effects),
+            Request::MirrorWrite(write) => self.write_for_mirror(env, &write, token, effects),
+            Request::TransactionalCommit(commit) => self.commit_pending(env, &commit, token, effects),
+            Request::Fetch(fetch) => answer(token, self.fetch(env, &fetch), effects),
+            Request::List(list) => answer(token, Ok(self.list(&list)), effects),
+            Request::Describe(group) => answer(token, self.describe(&group), effects),
+            Request::Delete(group) => self.delete(env, &group, token, effects),
+            Request::DeleteOffsets(delete) => self.delete_offsets(env, &delete, token, effects),
         };
         if let Err(error) = reply {
             let reply = Err(error);
-            out.push(Effect::Reply { token, reply });
+            effects.push(Effect::Reply { token, reply });
         }
     }
 
-    /// A step of a group for one of its members.
-    fn member(
+    /// Runs `step` for a classic member's request. A missing group is reported as `UnknownMember`.
+    fn member/*>with_group_of_member*/(
         &mut self,
-        id: &str,
-        at: &At<'_>,
-        out: &mut Vec<Effect>,
+        group_id: &str,
+        env: &At<'_>,
+        effects: &mut Vec<Effect>,
         step: impl FnOnce(&mut Group, &mut Cx<'_>),
     ) -> Result<()> {
-        if id.is_empty() {
+        if group_id.is_empty() {
             return Err(Error::InvalidGroupId);
         }
-        let stepped = self.with(id, at, out, step);
-        stepped.map_err(|_| Error::UnknownMember)
+        let result = self.with(group_id, env, effects, step);
+        result.map_err(|_| Error::UnknownMember)
     }
 
-    fn beat(
+    /// Handles ConsumerGroupHeartbeat. A joining member creates the group if necessary.
+    fn beat/*>consumer_heartbeat*/(
         &mut self,
-        at: &At<'_>,
-        beat: &ConsumerHeartbeat,
+        env: &At<'_>,
+        request: &ConsumerHeartbeat,
         token: Token,
-        out: &mut Vec<Effect>,
+        effects: &mut Vec<Effect>,
     ) -> Result<()> {
-        beat.check()?;
-        if beat.epoch == 0 {
-            self.ensure(&beat.group, at.wall)?;
+        request.check()?;
+        if request.epoch == 0 {
+            self.ensure(&request.group, env.wall)?;
         }
-        let stepped = self.with(&beat.group, at, out, |group, cx| {
-            if let Err(error) = group.beat(beat, token, cx) {
+        let result = self.with(&request.group, env, effects, |group, cx| {
+            if let Err(error) = group.beat(request, token, cx) {
                 cx.reply(token, Err(error));
             }
         });
-        self.forget(&beat.group);
-        stepped
+        self.forget(&request.group);
+        result
     }
 
-    fn streams(
+    /// Handles StreamsGroupHeartbeat. A joining member creates the group if necessary.
+    fn streams/*>streams_heartbeat*/(
         &mut self,
-        at: &At<'_>,
-        beat: &StreamsHeartbeat,
+        env: &At<'_>,
+        request: &StreamsHeartbeat,
         token: Token,
-        out: &mut Vec<Effect>,
+        effects: &mut Vec<Effect>,
     ) -> Result<()> {
-        if beat.flaw().is_some() {
+        if request.flaw().is_some() {
             return Err(Error::InvalidRequest);
         }
-        if beat.epoch == 0 {
-            self.ensure(&beat.group, at.wall)?;
+        if request.epoch == 0 {
+            self.ensure(&request.group, env.wall)?;
         }
-        let stepped = self.with(&beat.group, at, out, |group, cx| {
-            let told = group.streams(beat, cx);
-            cx.reply(token, told.map(|told| Reply::StreamsBeat(Box::new(told))));
+        let result = self.with(&request.group, env, effects, |group, cx| {
+            let response = group.streams(request, cx);
+            cx.reply(token, response.map(|response| Reply::StreamsBeat(Box::new(response))));
         });
-        self.forget(&beat.group);
-        // Clients end if there is no group. One that is not known joins anew.
-        stepped.map_err(|_| Error::UnknownMember)
+        self.forget(&request.group);
+        // Streams clients shut down on `GroupNotFound`, but rejoin on `UnknownMember`.
+        result.map_err(|_| Error::UnknownMember)
     }
 
-    fn describe_streams(&self, at: &At<'_>, id: &str) -> Result<Reply> {
-        let group = self.groups.get(id).ok_or(Error::GroupNotFound)?;
+    /// Handles StreamsGroupDescribe. A group of another type is reported as not found.
+    fn describe_streams(&self, env: &At<'_>, group_id: &str) -> Result<Reply> {
+        let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         match &group.members {
-            Members::Streams(streams) => Ok(Reply::DescribedStreams(streams.describe(at.topics))),
+            Members::Streams(streams) => Ok(Reply::DescribedStreams(streams.describe(env.topics))),
             _ => Err(Error::GroupNotFound),
         }
     }
 
-    fn describe_consumer(&self, at: &At<'_>, id: &str) -> Result<Reply> {
-        let group = self.groups.get(id).ok_or(Error::GroupNotFound)?;
+    /// Handles ConsumerGroupDescribe. A group of another type is reported as not found.
+    fn describe_consumer(&self, env: &At<'_>, group_id: &str) -> Result<Reply> {
+        let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         match &group.members {
             Members::Consumer(consumer) => {
-                let told = consumer.describe(at.topics);
-                Ok(Reply::DescribedConsumer(told))
+                let description = consumer.describe(env.topics);
+                Ok(Reply::DescribedConsumer(description))
             }
             _ => Err(Error::GroupNotFound),
         }
     }
 
+    /// Handles JoinGroup. A member without an id creates the group if necessary.
     fn join(
         &mut self,
-        at: &At<'_>,
+        env: &At<'_>,
         join: &Join,
         token: Token,
-        out: &mut Vec<Effect>,
+        effects: &mut Vec<Effect>,
     ) -> Result<()> {
         if join.member.is_empty() {
-            self.ensure(&join.group, at.wall)?;
+            self.ensure(&join.group, env.wall)?;
         }
-        let joined = self.member(&join.group, at, out, |group, cx| {
+        let joined = self.member(&join.group, env, effects, |group, cx| {
             group.join(join, token, cx);
         });
         self.forget(&join.group);
         joined
     }
 
-    fn list(&self, list: &List) -> Reply {
-        let any = |filter: &[String], is: &str| {
-            filter.is_empty() || filter.iter().any(|name| name.eq_ignore_ascii_case(is))
+    /// Handles ListGroups. The filters ignore case, and an empty one matches every group.
+    fn list/*>list_groups*/(&self, list: &List) -> Reply {
+        let passes = |filter: &[String], value: &str| {
+            filter.is_empty() || filter.iter().any(|name| name.eq_ignore_ascii_case(value))
         };
-        let all = self.groups.values().map(Group::listed);
-        let wanted = all.filter(|g| any(&list.states, g.state) && any(&list.types, g.kind));
-        Reply::Listed(wanted.collect())
+        let listings = self.groups.values().map(Group::listed);
+        let matching = listings.filter(|g| passes(&list.states, g.state) && passes(&list.types, g.kind));
+        Reply::Listed(matching.collect())
     }
 
-    fn describe(&self, id: &str) -> Result<Reply> {
-        let group = self.groups.get(id).ok_or(Error::GroupNotFound)?;
+    /// Handles DescribeGroups. A group that is not classic is reported as not found.
+    fn describe/*>describe_classic*/(&self, group_id: &str) -> Result<Reply> {
+        let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         group.reply_to_describe()
     }
 
-    fn delete(&mut self, at: &At<'_>, id: &str, token: Token, out: &mut Vec<Effect>) -> Result<()> {
-        let group = self.groups.get(id).ok_or(Error::GroupNotFound)?;
+    /// Handles DeleteGroups for one group, which must be empty. Its offsets are deleted too.
+    fn delete/*>delete_group*/(&mut self, env: &At<'_>, group_id: &str, token: Token, effects: &mut Vec<Effect>) -> Result<()> {
+        let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         if !group.is_empty() {
             return Err(Error::NonEmptyGroup);
         }
-        self.with(id, at, out, |group, cx| {
+        self.with(group_id, env, effects, |group, cx| {
             group.bury(cx);
             cx.reply(token, Ok(Reply::Done));
         })?;
-        self.remove(id);
+        self.remove(group_id);
         Ok(())
     }
 
-    fn remove(&mut self, id: &str) {
-        if let Some(group) = self.groups.remove(id)
-            && let Some(at) = group.scheduled
+    /// Removes a group and its timer from memory, without writing tombstones.
+    fn remove/*>remove_group*/(&mut self, group_id: &str) {
+        if let Some(group) = self.groups.remove(group_id)
+            && let Some(deadline) = group.scheduled
         {
-            self.timers.remove(&(at, id.to_owned()));
+            self.timers.remove(&(deadline, group_id.to_owned()));
         }
     }
 
-    /// A group with held heartbeats looks at the topics at once. Any other does at its next heartbeat.
-    fn note_topics(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
+    /// Notifies all groups that topics have changed. A group with held heartbeats reacts at once,
+    /// and any other at its next heartbeat.
+    fn note_topics/*>handle_topics_changed*/(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
         let mut waiting = Vec::new();
-        for (id, group) in &mut self.groups {
+        for (group_id, group) in &mut self.groups {
             match &group.members {
-                Members::Consumer(consumer) if consumer.has_holds() => waiting.push(id.clone()),
+                Members::Consumer(consumer) if consumer.has_holds() => waiting.push(group_id.clone()),
                 _ => group.note_topics(),
             }
         }
-        for id in waiting {
-            let noted = self.with(&id, at, out, |group, _| group.note_topics());
-            noted.expect("it was just found");
+        for group_id in waiting {
+            let outcome = self.with(&group_id, env, effects, |group, _| group.note_topics());
+            outcome.expect("the group was just listed");
         }
     }
 
-    fn tick(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
-        while let Some((due, id)) = self.timers.first().cloned()
-            && due <= at.now
+    /// Runs the due timers of groups, and one step of each due background scan.
+    fn tick(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
+        while let Some((due, group_id)) = self.timers.first().cloned()
+            && due <= env.now
         {
             self.timers.pop_first();
-            if let Some(group) = self.groups.get_mut(&id) {
+            if let Some(group) = self.groups.get_mut(&group_id) {
                 group.scheduled = None;
             }
-            // It may have been forgotten with its timer.
-            let _ = self.with(&id, at, out, |group, cx| {
-                if at.is_late(due) {
+            // The group may no longer exist.
+            let _ = self.with(&group_id, env, effects, |group, cx| {
+                // A late tick means that the broker has stalled. Members could not make contact
+                // meanwhile, so restart their sessions.
+                if env.is_late(due) {
                     group.resume(cx)
                 } else {
                     group.tick(cx)
                 }
             });
-            self.forget(&id);
+            self.forget(&group_id);
         }
-        self.prune_some(out);
-        if self.expiry.at.is_some_and(|due| due <= at.now) {
-            self.expire_some(at, out);
+        self.prune_some(effects);
+        if self.expiry.at.is_some_and(|due| due <= env.now) {
+            self.expire_some(env, effects);
         }
     }
 
-    /// Looks through a part of the groups, the next part at the next tick.
-    fn expire_some(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
+    /// Expires offsets and mirror notes in the next batch of groups, and deletes vacant groups. The
+    /// next tick continues.
+    fn expire_some/*>expire_next_groups*/(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
         use std::ops::Bound::{Excluded, Unbounded};
         let after = self.expiry.after.take();
         let from = after.map_or(Unbounded, Excluded);
         let ids = self.groups.range::<String, _>((from, Unbounded));
-        let ids: Vec<String> = ids.map(|(id, _)| id.clone()).take(EXPIRY_GROUPS).collect();
-        for id in &ids {
-            let vacant = self.with(id, at, out, |group, cx| {
+        let ids: Vec<String> = ids.map(|(group_id, _)| group_id.clone()).take(EXPIRY_GROUPS).collect();
+        for group_id in &ids {
+            let vacant = self.with(group_id, env, effects, |group, cx| {
                 group.expire(cx);
                 if group.is_vacant() {
                     group.bury(cx);
                 }
                 group.is_vacant()
             });
-            if vacant.expect("it was just found") {
-                self.remove(id);
+            if vacant.expect("the group was just listed") {
+                self.remove(group_id);
             }
         }
         let records = self
             .mirror_notes
-            .expire_some(at, |id| self.groups.contains_key(id));
+            .expire_some(env, |group_id| self.groups.contains_key(group_id));
         if !records.is_empty() {
-            out.push(Effect::Append {
+            effects.push(Effect::Append {
                 records,
                 producer: None,
             });
         }
         if ids.len() < EXPIRY_GROUPS {
-            self.expiry.at = Some(at.now + EXPIRY);
+            self.expiry.at = Some(env.now + EXPIRY);
         } else {
             self.expiry.after = ids.last().cloned();
         }
     }
 }
 
-/// Answers from a step that stored nothing.
-pub(super) fn answer(token: Token, reply: Result<Reply>, out: &mut Vec<Effect>) -> Result<()> {
+/// Emits a successful reply directly, without a group's context. An error is returned for the
+/// caller to send.
+pub(super) fn answer/*>emit_reply*/(token: Token, reply: Result<Reply>, effects: &mut Vec<Effect>) -> Result<()> {
     let reply = Ok(crate::Reply::Group(reply?));
-    out.push(Effect::Reply { token, reply });
+    effects.push(Effect::Reply { token, reply });
     Ok(())
 }
 
 impl Coordinator for Groups {
     fn replay(
         &mut self,
-        at: &At<'_>,
+        env: &At<'_>,
         record: &Replayed<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
         match OffsetsKey::decode(record.key)? {
-            OffsetsKey::OffsetCommit(key) => self.replay_offset(at, &key, record),
-            OffsetsKey::GroupMetadata(key) => self.replay_classic(at, key.group, record.value),
+            OffsetsKey::OffsetCommit(key) => self.replay_offset(env, &key, record),
+            OffsetsKey::GroupMetadata(key) => self.replay_classic(env, key.group, record.value),
             OffsetsKey::MirrorNote(key) => self.mirror_notes.replay(&key, record.value),
-            key => self.replay_other(at, &key, record),
+            key => self.replay_other(env, &key, record),
         }
     }
 
@@ -388,35 +415,35 @@ impl Coordinator for Groups {
         self.decide(marker);
     }
 
-    fn loaded(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
-        self.expiry.at = Some(at.now + EXPIRY);
+    fn loaded(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
+        self.expiry.at = Some(env.now + EXPIRY);
         let ids: Vec<String> = self.groups.keys().cloned().collect();
-        for id in ids {
-            let resumed = self.with(&id, at, out, |group, cx| group.resume(cx));
-            resumed.expect("it was just found");
-            self.forget(&id);
+        for group_id in ids {
+            let resumed = self.with(&group_id, env, effects, |group, cx| group.resume(cx));
+            resumed.expect("the group was just listed");
+            self.forget(&group_id);
         }
     }
 
-    fn step(&mut self, at: &At<'_>, event: Event, out: &mut Vec<Effect>) {
+    fn step(&mut self, env: &At<'_>, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Request { token, request } => match request {
-                AnyRequest::Group(request) => self.request(at, token, request, out),
+                AnyRequest::Group(request) => self.request(env, token, request, effects),
                 AnyRequest::Share(_) | AnyRequest::Transaction(_) => {
                     let reply = Err(Error::InvalidRequest);
-                    out.push(Effect::Reply { token, reply });
+                    effects.push(Effect::Reply { token, reply });
                 }
             },
-            Event::Tick => self.tick(at, out),
-            Event::TopicsChanged => self.note_topics(at, out),
-            Event::TopicsDeleted(topics) => self.delete_topics(topics, out),
+            Event::Tick => self.tick(env, effects),
+            Event::TopicsChanged => self.note_topics(env, effects),
+            Event::TopicsDeleted(topics) => self.delete_topics(topics, effects),
             Event::Marker(marker) => self.decide(&marker),
             Event::Marked(_) | Event::DeadLettersWritten { .. } => {}
         }
     }
 
-    fn retell(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
-        self.retell_all(at, out);
+    fn retell(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
+        self.retell_all(env, effects);
     }
 
     fn progress(&self, from: &Bookmark, topics: &dyn Topics) -> ProgressPage {
@@ -424,8 +451,9 @@ impl Coordinator for Groups {
     }
 
     fn deadline(&self) -> Option<Monotonic> {
-        let group = self.timers.first().map(|(at, _)| *at);
-        let now = (!self.gone.is_empty()).then_some(Monotonic(0));
-        group.into_iter().chain(self.expiry.at).chain(now).min()
+        let next_timer = self.timers.first().map(|(deadline, _)| *deadline);
+        // An unfinished sweep needs a tick at once.
+        let sweep_due = (!self.gone.is_empty()).then_some(Monotonic(0));
+        next_timer.into_iter().chain(self.expiry.at).chain(sweep_due).min()
     }
 }

@@ -1,4 +1,4 @@
-//! Groups of Kafka Streams: members, their tasks, and the topics that they need.
+//! Tests of Streams groups: members, their tasks, and the topics that they need.
 
 use std::collections::BTreeSet;
 
@@ -7,187 +7,188 @@ use super::testing::*;
 use super::*;
 use crate::{Error, Event};
 
-/// Heartbeats until nobody is told of anything new.
-fn settle(bench: &mut Bench, members: &mut [&mut StreamsClient]) {
+/// Runs enough rounds of heartbeats for the group to converge.
+fn settle/*>converge*/(harness: &mut Bench, members: &mut [&mut StreamsClient]) {
     for _ in 0..6 {
         for member in &mut *members {
-            member.beat(bench).unwrap();
+            member.beat(harness).unwrap();
         }
     }
 }
 
-fn active(member: &StreamsClient) -> Vec<(&str, i32)> {
+/// Returns the subtopology and partition of each of a member's active tasks.
+fn active/*>active_tasks*/(member: &StreamsClient) -> Vec<(&str, i32)> {
     let tasks = member.tasks.active.iter();
     tasks
-        .map(|(part, partition)| (part.as_str(), *partition))
+        .map(|(subtopology, partition)| (subtopology.as_str(), *partition))
         .collect()
 }
 
-fn describe(bench: &mut Bench) -> DescribedStreams {
-    match bench.tell(Request::DescribeStreams("g".to_owned())) {
+fn describe/*>describe_streams_group*/(harness: &mut Bench) -> DescribedStreams {
+    match harness.tell(Request::DescribeStreams("g".to_owned())) {
         Ok(Reply::DescribedStreams(described)) => described,
         other => panic!("{other:?}"),
     }
 }
 
-fn statuses(told: &StreamsBeat) -> Vec<Status> {
-    told.statuses.iter().map(|(status, _)| *status).collect()
+fn statuses(response: &StreamsBeat) -> Vec<Status> {
+    response.statuses.iter().map(|(status, _)| *status).collect()
 }
 
 #[test]
 fn a_new_group_has_its_topics_made_and_waits_for_more_members() {
-    let mut bench = Bench::new();
+    let mut harness = Bench::new();
     let mut a = StreamsClient::new("a", "p");
-    let told = a.beat(&mut bench).unwrap();
-    assert_eq!(statuses(&told), [Status::MissingSources, Status::Delayed]);
-    assert_eq!((a.epoch, describe(&mut bench).state), (1, "NotReady"));
-    bench.topic("t", 2);
-    bench.event(Event::TopicsChanged);
-    let told = a.beat(&mut bench).unwrap();
-    assert_eq!(statuses(&told), [Status::MissingInternal, Status::Delayed]);
-    let names = told.missing.iter().map(|t| (t.name.as_str(), t.partitions));
+    let response = a.beat(&mut harness).unwrap();
+    assert_eq!(statuses(&response), [Status::MissingSources, Status::Delayed]);
+    assert_eq!((a.epoch, describe(&mut harness).state), (1, "NotReady"));
+    harness.topic("t", 2);
+    harness.event(Event::TopicsChanged);
+    let response = a.beat(&mut harness).unwrap();
+    assert_eq!(statuses(&response), [Status::MissingInternal, Status::Delayed]);
+    let names = response.missing.iter().map(|t| (t.name.as_str(), t.partitions));
     assert_eq!(names.collect::<Vec<_>>(), [("between", 2), ("counts", 2)]);
-    let told = a.beat(&mut bench).unwrap();
+    let response = a.beat(&mut harness).unwrap();
     assert_eq!(
-        (statuses(&told), active(&a)),
+        (statuses(&response), active(&a)),
         (vec![Status::Delayed], vec![])
     );
-    // Whoever loads the group now doesn't know that it waits.
-    bench.reload();
-    a.beat(&mut bench).unwrap();
+    // The initial delay is not stored, so a reloaded group assigns at once.
+    harness.reload();
+    a.beat(&mut harness).unwrap();
     assert_eq!(active(&a), [("0", 0), ("0", 1), ("1", 0), ("1", 1)]);
-    assert_eq!(describe(&mut bench).state, "Stable");
+    assert_eq!(describe(&mut harness).state, "Stable");
 }
 
 #[test]
 fn tasks_move_once_their_owner_has_let_go() {
-    let mut bench = Bench::new();
-    bench.topic("t", 2);
+    let mut harness = Bench::new();
+    harness.topic("t", 2);
     let mut a = StreamsClient::new("a", "p");
     let mut b = StreamsClient::new("b", "q");
-    a.beat(&mut bench).unwrap();
-    bench.pass_ms(3_000);
-    settle(&mut bench, &mut [&mut a]);
-    b.beat(&mut bench).unwrap();
+    a.beat(&mut harness).unwrap();
+    harness.pass_ms(3_000);
+    settle(&mut harness, &mut [&mut a]);
+    b.beat(&mut harness).unwrap();
     assert_eq!(active(&b), []);
     let before = a.tasks.clone();
-    a.beat(&mut bench).unwrap();
+    a.beat(&mut harness).unwrap();
     assert_eq!(a.tasks.active.len(), 2);
-    b.beat(&mut bench).unwrap();
+    b.beat(&mut harness).unwrap();
     assert_eq!(
         active(&b),
         [],
-        "the other one has yet to say that it let go"
+        "the previous owner has not confirmed the revocation"
     );
-    settle(&mut bench, &mut [&mut a, &mut b]);
+    settle(&mut harness, &mut [&mut a, &mut b]);
     assert_eq!(b.tasks.active.len(), 2);
     let both = a.tasks.active.union(&b.tasks.active).cloned();
     assert_eq!(both.collect::<BTreeSet<_>>(), before.active);
-    // The one that is killed is replaced after its session.
-    bench.pass_ms(30_000);
-    a.beat(&mut bench).unwrap();
-    bench.pass_ms(16_000);
-    settle(&mut bench, &mut [&mut a]);
+    // Member `b` crashes, and its tasks move once its session has expired.
+    harness.pass_ms(30_000);
+    a.beat(&mut harness).unwrap();
+    harness.pass_ms(16_000);
+    settle(&mut harness, &mut [&mut a]);
     assert_eq!(a.tasks, before);
 }
 
 #[test]
-fn copies_of_a_state_are_in_other_programs_and_are_used() {
-    let mut bench = Bench::new();
-    bench.topic("t", 2);
-    bench.settings.streams.standbys = 1;
+fn copies_of_a_state_are_in_other_programs_and_are_used/*>standby_tasks_are_in_other_processes_and_are_promoted*/() {
+    let mut harness = Bench::new();
+    harness.topic("t", 2);
+    harness.settings.streams.standbys = 1;
     let mut a = StreamsClient::new("a", "p");
     let mut b = StreamsClient::new("b", "q");
-    a.beat(&mut bench).unwrap();
-    b.beat(&mut bench).unwrap();
-    bench.pass_ms(3_000);
-    settle(&mut bench, &mut [&mut a, &mut b]);
-    let counting = |tasks: &BTreeSet<Task>| -> BTreeSet<Task> {
+    a.beat(&mut harness).unwrap();
+    b.beat(&mut harness).unwrap();
+    harness.pass_ms(3_000);
+    settle(&mut harness, &mut [&mut a, &mut b]);
+    let stateful = |tasks: &BTreeSet<Task>| -> BTreeSet<Task> {
         tasks
             .iter()
             .filter(|(part, _)| part == "1")
             .cloned()
             .collect()
     };
-    assert_eq!(a.tasks.standby, counting(&b.tasks.active));
-    assert_eq!(b.tasks.standby, counting(&a.tasks.active));
-    let told = bench.streams(a.request()).unwrap();
-    let endpoints = told.endpoints.unwrap();
+    assert_eq!(a.tasks.standby, stateful(&b.tasks.active));
+    assert_eq!(b.tasks.standby, stateful(&a.tasks.active));
+    let response = harness.streams(a.request()).unwrap();
+    let endpoints = response.endpoints.unwrap();
     assert_eq!(endpoints[0].endpoint, ("a".to_owned(), 1));
     assert_eq!(endpoints[0].standby["between"].len(), 1);
-    let known = StreamsHeartbeat {
-        endpoints_epoch: told.endpoints_epoch,
+    let up_to_date = StreamsHeartbeat {
+        endpoints_epoch: response.endpoints_epoch,
         ..a.request()
     };
-    assert_eq!(bench.streams(known).unwrap().endpoints, None);
+    assert_eq!(harness.streams(up_to_date).unwrap().endpoints, None);
     b.epoch = -1;
     b.tasks = Tasks::default();
-    b.beat(&mut bench).unwrap();
-    settle(&mut bench, &mut [&mut a]);
+    b.beat(&mut harness).unwrap();
+    settle(&mut harness, &mut [&mut a]);
     assert_eq!((a.tasks.active.len(), a.tasks.standby.len()), (4, 0));
 }
 
 #[test]
 fn a_static_member_finds_its_tasks_again() {
-    let mut bench = Bench::new();
-    bench.topic("t", 2);
+    let mut harness = Bench::new();
+    harness.topic("t", 2);
     let mut a = StreamsClient::new("a", "p");
     let mut b = StreamsClient::new("b", "q");
     a.instance = Some("i".to_owned());
-    a.beat(&mut bench).unwrap();
-    b.beat(&mut bench).unwrap();
-    bench.pass_ms(3_000);
-    settle(&mut bench, &mut [&mut a, &mut b]);
-    let epoch = describe(&mut bench).epoch;
-    let mut next = StreamsClient::new("next", "p");
-    next.instance.clone_from(&a.instance);
-    assert_eq!(next.beat(&mut bench), Err(Error::UnreleasedInstance));
-    let had = a.tasks.clone();
-    bench
+    a.beat(&mut harness).unwrap();
+    b.beat(&mut harness).unwrap();
+    harness.pass_ms(3_000);
+    settle(&mut harness, &mut [&mut a, &mut b]);
+    let epoch = describe(&mut harness).epoch;
+    let mut successor = StreamsClient::new("next", "p");
+    successor.instance.clone_from(&a.instance);
+    assert_eq!(successor.beat(&mut harness), Err(Error::UnreleasedInstance));
+    let previous_tasks = a.tasks.clone();
+    harness
         .streams(StreamsHeartbeat {
             epoch: -2,
             ..a.request()
         })
         .unwrap();
-    bench.reload();
-    next.beat(&mut bench).unwrap();
-    assert_eq!((&next.tasks, next.epoch), (&had, epoch));
-    assert_eq!(a.beat(&mut bench), Err(Error::FencedInstance));
+    harness.reload();
+    successor.beat(&mut harness).unwrap();
+    assert_eq!((&successor.tasks, successor.epoch), (&previous_tasks, epoch));
+    assert_eq!(a.beat(&mut harness), Err(Error::FencedInstance));
 }
 
 #[test]
 fn offsets_are_committed_by_members_in_their_epoch_and_by_tools_once_all_have_left() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
+    let mut harness = Bench::new();
+    harness.topic("t", 1);
     let mut a = StreamsClient::new("a", "p");
-    a.beat(&mut bench).unwrap();
-    bench.pass_ms(3_000);
-    settle(&mut bench, &mut [&mut a]);
-    let mut put = |own| bench.tell(Request::Commit(commit("g", own, "t", 1)));
-    assert!(put(membership(a.epoch, "a")).is_ok());
+    a.beat(&mut harness).unwrap();
+    harness.pass_ms(3_000);
+    settle(&mut harness, &mut [&mut a]);
+    let mut commit_offset = |sender| harness.tell(Request::Commit(commit("g", sender, "t", 1)));
+    assert!(commit_offset(membership(a.epoch, "a")).is_ok());
     let stale = Err(Error::StaleMemberEpoch);
     assert_eq!(
-        put(membership(a.epoch - 1, "a")),
+        commit_offset(membership(a.epoch - 1, "a")),
         stale,
         "it had no task then"
     );
-    assert_eq!(put(outside()), Err(Error::UnknownMember));
-    // Another member changes the epoch, and not whose task it is.
-    let had = a.epoch;
+    assert_eq!(commit_offset(outside()), Err(Error::UnknownMember));
+    // Another member raises the epoch. The old epoch stays valid for the task that `a` keeps.
+    let previous_epoch = a.epoch;
     let mut b = StreamsClient::new("b", "q");
-    settle(&mut bench, &mut [&mut a, &mut b]);
-    assert!(a.epoch > had);
+    settle(&mut harness, &mut [&mut a, &mut b]);
+    assert!(a.epoch > previous_epoch);
     assert_eq!((active(&a), active(&b)), (vec![("1", 0)], vec![("0", 0)]));
-    let mut put = |topic| bench.tell(Request::Commit(commit("g", membership(had, "a"), topic, 2)));
-    assert!(put("between").is_ok());
-    assert_eq!(put("t"), Err(Error::StaleMemberEpoch));
+    let mut commit_offset = |topic| harness.tell(Request::Commit(commit("g", membership(previous_epoch, "a"), topic, 2)));
+    assert!(commit_offset("between").is_ok());
+    assert_eq!(commit_offset("t"), Err(Error::StaleMemberEpoch));
     let topics = vec![("t".to_owned(), vec![0])];
     let group = "g".to_owned();
     let delete = Request::DeleteOffsets(DeleteOffsets { group, topics });
     let kept = Ok(Reply::Partitions(vec![Err(Error::SubscribedTopic)]));
-    assert_eq!(bench.tell(delete.clone()), kept);
+    assert_eq!(harness.tell(delete.clone()), kept);
     assert_eq!(
-        bench.tell(Request::Delete("g".to_owned())),
+        harness.tell(Request::Delete("g".to_owned())),
         Err(Error::NonEmptyGroup)
     );
     for member in [&a, &b] {
@@ -196,129 +197,129 @@ fn offsets_are_committed_by_members_in_their_epoch_and_by_tools_once_all_have_le
             topology: None,
             ..member.request()
         };
-        bench.streams(leave).unwrap();
+        harness.streams(leave).unwrap();
     }
     assert!(
-        bench
+        harness
             .tell(Request::Commit(commit("g", outside(), "t", 3)))
             .is_ok()
     );
-    assert_eq!(bench.committed("g", "t"), Some(3));
-    assert_eq!(bench.tell(delete), Ok(Reply::Partitions(vec![Ok(())])));
-    assert!(is_done(&bench.tell(Request::Delete("g".to_owned()))));
+    assert_eq!(harness.committed("g", "t"), Some(3));
+    assert_eq!(harness.tell(delete), Ok(Reply::Partitions(vec![Ok(())])));
+    assert!(is_done(&harness.tell(Request::Delete("g".to_owned()))));
 }
 
 /// An application is stopped, and started with the other protocol.
 #[test]
 fn an_application_changes_its_protocol_and_keeps_its_offsets() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
-    let joined = bench.stable(1);
-    let own = membership(joined[0].generation, &joined[0].member);
-    bench
-        .tell(Request::Commit(commit("g", own, "t", 7)))
+    let mut harness = Bench::new();
+    harness.topic("t", 1);
+    let joined = harness.stable(1);
+    let sender = membership(joined[0].generation, &joined[0].member);
+    harness
+        .tell(Request::Commit(commit("g", sender, "t", 7)))
         .unwrap();
     let mut a = StreamsClient::new("a", "p");
-    assert_eq!(a.beat(&mut bench), Err(Error::GroupNotFound));
-    bench.leave(&joined[0].member).unwrap();
-    a.beat(&mut bench).unwrap();
-    bench.reload();
-    assert_eq!(bench.committed("g", "t"), Some(7));
-    assert_eq!(describe(&mut bench).members.len(), 1);
-    let refused = bench.tell(Request::Join(join("g", "", &["range"])));
+    assert_eq!(a.beat(&mut harness), Err(Error::GroupNotFound));
+    harness.leave(&joined[0].member).unwrap();
+    a.beat(&mut harness).unwrap();
+    harness.reload();
+    assert_eq!(harness.committed("g", "t"), Some(7));
+    assert_eq!(describe(&mut harness).members.len(), 1);
+    let refused = harness.tell(Request::Join(join("g", "", &["range"])));
     assert_eq!(refused, Err(Error::InconsistentProtocol));
     a.epoch = -1;
-    a.beat(&mut bench).unwrap();
-    bench.stable(1);
-    bench.reload();
-    assert_eq!(bench.committed("g", "t"), Some(7));
-    assert_eq!(bench.state("g"), Ok("Stable"));
+    a.beat(&mut harness).unwrap();
+    harness.stable(1);
+    harness.reload();
+    assert_eq!(harness.committed("g", "t"), Some(7));
+    assert_eq!(harness.state("g"), Ok("Stable"));
 }
 
 #[test]
 fn another_topology_waits_until_all_have_left() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
+    let mut harness = Bench::new();
+    harness.topic("t", 1);
     let mut a = StreamsClient::new("a", "p");
     let b = StreamsClient::new("b", "q");
-    a.beat(&mut bench).unwrap();
+    a.beat(&mut harness).unwrap();
     let mut other = b.request();
     other.topology.as_mut().unwrap().parts.pop();
-    assert_eq!(bench.streams(other.clone()), Err(Error::OtherTopology));
+    assert_eq!(harness.streams(other.clone()), Err(Error::OtherTopology));
     a.epoch = -1;
-    a.beat(&mut bench).unwrap();
-    bench.streams(other).unwrap();
-    assert_eq!(describe(&mut bench).topology.unwrap().parts.len(), 1);
+    a.beat(&mut harness).unwrap();
+    harness.streams(other).unwrap();
+    assert_eq!(describe(&mut harness).topology.unwrap().parts.len(), 1);
 }
 
 #[test]
 fn one_member_stops_the_application() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
+    let mut harness = Bench::new();
+    harness.topic("t", 1);
     let mut a = StreamsClient::new("a", "p");
     let b = StreamsClient::new("b", "q");
-    a.beat(&mut bench).unwrap();
+    a.beat(&mut harness).unwrap();
     let stop = StreamsHeartbeat {
         shutdown: true,
         ..b.request()
     };
-    bench.streams(stop).unwrap();
-    let told = a.beat(&mut bench).unwrap();
-    assert!(statuses(&told).contains(&Status::Shutdown));
+    harness.streams(stop).unwrap();
+    let response = a.beat(&mut harness).unwrap();
+    assert!(statuses(&response).contains(&Status::Shutdown));
 }
 
 #[test]
 fn a_lone_static_member_comes_back_with_other_tasks_for_the_same_topics() {
-    let mut bench = Bench::new();
-    bench.topic("t", 2);
-    bench.topic("u", 2);
-    let part = |id: &str, sources: &[&str]| Subtopology {
+    let mut harness = Bench::new();
+    harness.topic("t", 2);
+    harness.topic("u", 2);
+    let subtopology = |id: &str, sources: &[&str]| Subtopology {
         id: id.to_owned(),
         sources: sources.iter().map(|name| (*name).to_owned()).collect(),
         ..Subtopology::default()
     };
     let mut join = |member: &mut StreamsClient, parts| {
         member.instance = Some("i".to_owned());
-        let joins = StreamsHeartbeat {
+        let join_request = StreamsHeartbeat {
             topology: Some(Topology { epoch: 0, parts }),
             ..member.request()
         };
-        member.take(&bench.streams(joins).unwrap());
-        bench.pass_ms(3_000);
-        settle(&mut bench, &mut [member]);
-        let leaves = StreamsHeartbeat {
+        member.take(&harness.streams(join_request).unwrap());
+        harness.pass_ms(3_000);
+        settle(&mut harness, &mut [member]);
+        let leave_request = StreamsHeartbeat {
             epoch: -2,
             ..member.request()
         };
-        bench.streams(leaves).unwrap();
+        harness.streams(leave_request).unwrap();
     };
     let mut a = StreamsClient::new("a", "p");
-    let mut next = StreamsClient::new("next", "p");
-    join(&mut a, vec![part("0", &["t"]), part("1", &["u"])]);
+    let mut successor = StreamsClient::new("next", "p");
+    join(&mut a, vec![subtopology("0", &["t"]), subtopology("1", &["u"])]);
     assert_eq!(active(&a), [("0", 0), ("0", 1), ("1", 0), ("1", 1)]);
-    join(&mut next, vec![part("0", &["t", "u"])]);
-    assert_eq!(active(&next), [("0", 0), ("0", 1)]);
+    join(&mut successor, vec![subtopology("0", &["t", "u"])]);
+    assert_eq!(active(&successor), [("0", 0), ("0", 1)]);
 }
 
-/// Clients end if there is no group. One that is not known joins anew.
+/// Streams clients shut down on `GroupNotFound`, but rejoin on `UnknownMember`.
 #[test]
-fn a_member_of_a_group_that_is_gone_is_told_to_join_again() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
+fn a_member_of_a_group_that_is_gone_is_told_to_join_again/*>a_member_of_a_deleted_group_must_join_again*/() {
+    let mut harness = Bench::new();
+    harness.topic("t", 1);
     let mut a = StreamsClient::new("a", "p");
-    a.beat(&mut bench).unwrap();
-    bench.pass_ms(30 * 60_000);
-    let gone = bench.tell(Request::DescribeStreams("g".to_owned()));
+    a.beat(&mut harness).unwrap();
+    harness.pass_ms(30 * 60_000);
+    let gone = harness.tell(Request::DescribeStreams("g".to_owned()));
     assert_eq!(gone, Err(Error::GroupNotFound));
-    assert_eq!(a.beat(&mut bench), Err(Error::UnknownMember));
-    bench.stable(1);
-    assert_eq!(a.beat(&mut bench), Err(Error::UnknownMember));
+    assert_eq!(a.beat(&mut harness), Err(Error::UnknownMember));
+    harness.stable(1);
+    assert_eq!(a.beat(&mut harness), Err(Error::UnknownMember));
 }
 
 #[test]
 fn an_application_that_was_stopped_can_start_again() {
-    let mut bench = Bench::new();
-    bench.topic("t", 1);
+    let mut harness = Bench::new();
+    harness.topic("t", 1);
     let member = |id, instance: &str| StreamsClient {
         instance: Some(instance.to_owned()),
         ..StreamsClient::new(id, id)
@@ -326,7 +327,7 @@ fn an_application_that_was_stopped_can_start_again() {
     let mut a = member("a", "i");
     let mut b = member("b", "j");
     let mut c = StreamsClient::new("c", "c");
-    settle(&mut bench, &mut [&mut a, &mut b, &mut c]);
+    settle(&mut harness, &mut [&mut a, &mut b, &mut c]);
     let leave = |member: &StreamsClient, epoch| StreamsHeartbeat {
         epoch,
         ..member.request()
@@ -335,41 +336,41 @@ fn an_application_that_was_stopped_can_start_again() {
         shutdown: true,
         ..leave(&a, -2)
     };
-    bench.streams(stops).unwrap();
-    // It is back before the others have heard of it.
+    harness.streams(stops).unwrap();
+    // The instance returns before the other members have received the shutdown.
     let mut early = member("a2", "i");
-    let told = early.beat(&mut bench).unwrap();
-    assert!(statuses(&told).contains(&Status::Shutdown));
+    let response = early.beat(&mut harness).unwrap();
+    assert!(statuses(&response).contains(&Status::Shutdown));
     for (member, epoch) in [(&early, -2), (&b, -2), (&c, -1)] {
-        bench.streams(leave(member, epoch)).unwrap();
+        harness.streams(leave(member, epoch)).unwrap();
     }
-    let told = member("a3", "i").beat(&mut bench).unwrap();
-    assert!(!statuses(&told).contains(&Status::Shutdown));
+    let response = member("a3", "i").beat(&mut harness).unwrap();
+    assert!(!statuses(&response).contains(&Status::Shutdown));
 }
 
 #[test]
-fn a_static_member_that_joins_without_a_word_about_tasks_has_none() {
-    let mut bench = Bench::new();
-    bench.topic("t", 2);
+fn a_static_member_that_joins_without_a_word_about_tasks_has_none/*>a_static_member_that_joins_without_reporting_tasks_owns_none*/() {
+    let mut harness = Bench::new();
+    harness.topic("t", 2);
     let mut a = StreamsClient::new("a", "p");
     let mut b = StreamsClient::new("b", "q");
     a.instance = Some("i".to_owned());
-    a.beat(&mut bench).unwrap();
-    bench.pass_ms(3_000);
-    settle(&mut bench, &mut [&mut a]);
-    let leaves = StreamsHeartbeat {
+    a.beat(&mut harness).unwrap();
+    harness.pass_ms(3_000);
+    settle(&mut harness, &mut [&mut a]);
+    let leave_request = StreamsHeartbeat {
         epoch: -2,
         ..a.request()
     };
-    bench.streams(leaves).unwrap();
-    // Half of its tasks are no longer its own.
-    b.beat(&mut bench).unwrap();
-    let mut next = StreamsClient::new("next", "p");
-    next.instance.clone_from(&a.instance);
-    let joins = StreamsHeartbeat {
+    harness.streams(leave_request).unwrap();
+    // Half of the absent member's tasks now go to `b`.
+    b.beat(&mut harness).unwrap();
+    let mut successor = StreamsClient::new("next", "p");
+    successor.instance.clone_from(&a.instance);
+    let join_request = StreamsHeartbeat {
         owned: None,
-        ..next.request()
+        ..successor.request()
     };
-    next.take(&bench.streams(joins).unwrap());
-    assert_eq!((next.epoch, next.tasks.active.len()), (b.epoch, 2));
+    successor.take(&harness.streams(join_request).unwrap());
+    assert_eq!((successor.epoch, successor.tasks.active.len()), (b.epoch, 2));
 }

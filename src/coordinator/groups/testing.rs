@@ -1,5 +1,5 @@
-//! A coordinator with a clock of its own, for tests: what it stores is kept as a log, from which
-//! another one can be loaded.
+//! A test host for the group coordinator, with a simulated clock. It keeps the appended records as
+//! a log, from which another coordinator can be loaded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,15 +15,18 @@ use crate::{
     Request as AnyRequest, Result, Settings, Stored, Token, Topics,
 };
 
+/// An entry of the simulated partition of `__consumer_offsets`.
 #[derive(Clone)]
-pub(super) enum Logged {
-    /// With when it was appended.
+pub(super) enum Logged/*>TestLogEntry*/ {
+    /// A record, with its producer if it is transactional, and the time of its append.
     Record(Stored, Option<Producer>, TimestampMs),
     Marker(Marker),
 }
 
+/// The topic metadata that a test presents to the coordinator.
 #[derive(Clone, Default)]
 pub(super) struct TestTopics(
+    /// The id and partition count of each topic, by name.
     pub(super) BTreeMap<String, (TopicId, u32)>,
     /// The role of all topics.
     pub(super) Option<TopicRole>,
@@ -35,8 +38,8 @@ impl Topics for TestTopics {
     }
 
     fn with_id(&self, id: TopicId) -> Option<(&str, u32)> {
-        let mut all = self.0.iter();
-        let (name, (_, count)) = all.find(|(_, (known, _))| *known == id)?;
+        let mut topics = self.0.iter();
+        let (name, (_, count)) = topics.find(|(_, (topic_id, _))| *topic_id == id)?;
         Some((name, *count))
     }
 
@@ -44,29 +47,31 @@ impl Topics for TestTopics {
         self.1
     }
 
-    fn each(&self, take: &mut dyn FnMut(&str, TopicId, u32)) {
+    fn each(&self, visit: &mut dyn FnMut(&str, TopicId, u32)) {
         for (name, (id, count)) in &self.0 {
-            take(name, *id, *count);
+            visit(name, *id, *count);
         }
     }
 }
 
-pub(super) struct Bench {
+/// Hosts a group coordinator in tests, with a simulated clock, topics and log.
+pub(super) struct Bench/*>GroupHarness*/ {
     pub(super) groups: Groups,
     pub(super) topics: TestTopics,
     pub(super) settings: Settings,
     pub(super) now: Monotonic,
-    /// How far the steady clock lies behind the wall clock.
-    pub(super) behind_ms: i64,
+    /// The time by which the steady clock lags the wall clock.
+    pub(super) behind_ms/*>steady_lag_ms*/: i64,
     pub(super) log: Vec<Logged>,
-    next: u64,
-    /// With how much of the log must be committed before they may be told.
-    answers: BTreeMap<Token, (usize, Result<Reply>)>,
+    next/*>last_token*/: u64,
+    /// The uncollected replies, each with the log length that must be committed before it may be
+    /// sent.
+    answers/*>replies*/: BTreeMap<Token, (usize, Result<Reply>)>,
 }
 
 impl Bench {
     pub(super) fn new() -> Self {
-        let mut bench = Self {
+        let mut harness = Self {
             groups: Groups::new(1),
             topics: TestTopics::default(),
             settings: Settings::default(),
@@ -76,11 +81,12 @@ impl Bench {
             next: 0,
             answers: BTreeMap::new(),
         };
-        bench.reload();
-        bench
+        harness.reload();
+        harness
     }
 
-    pub(super) fn topic(&mut self, name: &str, partitions: u32) -> TopicId {
+    /// Adds a topic to the metadata without notifying the coordinator, and returns its id.
+    pub(super) fn topic/*>create_topic*/(&mut self, name: &str, partitions: u32) -> TopicId {
         let mut id = [0; 16];
         id[0] = u8::try_from(self.topics.0.len() + 1).unwrap();
         self.topics
@@ -93,9 +99,10 @@ impl Bench {
         TimestampMs(i64::try_from(self.now.0 / 1_000_000).unwrap())
     }
 
-    fn with(&mut self, step: impl FnOnce(&mut Groups, &At<'_>, &mut Vec<Effect>)) {
-        let mut out = Vec::new();
-        let at = At {
+    /// Runs `step` on the coordinator, and collects its records and replies.
+    fn with/*>run_step*/(&mut self, step: impl FnOnce(&mut Groups, &At<'_>, &mut Vec<Effect>)) {
+        let mut effects = Vec::new();
+        let env = At {
             now: self.now,
             wall: self.wall(),
             steady: TimestampMs(self.wall().0 - self.behind_ms),
@@ -103,36 +110,36 @@ impl Bench {
             topics: &self.topics,
             settings: &self.settings,
         };
-        step(&mut self.groups, &at, &mut out);
-        for effect in out {
+        step(&mut self.groups, &env, &mut effects);
+        for effect in effects {
             match effect {
                 Effect::Append { records, producer } => {
                     let logged = records.into_iter();
-                    let wall = at.wall;
-                    let logged = logged.map(|r| Logged::Record(r, producer, wall));
+                    let wall = env.wall;
+                    let logged = logged.map(|record| Logged::Record(record, producer, wall));
                     self.log.extend(logged);
                 }
                 Effect::Reply { token, reply } => {
                     let reply = reply.map(|reply| match reply {
                         AnyReply::Group(reply) => reply,
                         AnyReply::Share(_) | AnyReply::Transaction(_) => {
-                            panic!("an answer of another coordinator")
+                            panic!("a reply of another kind of coordinator")
                         }
                     });
-                    let before = self.answers.insert(token, (self.log.len(), reply));
-                    assert!(before.is_none(), "a request is answered once");
+                    let previous = self.answers.insert(token, (self.log.len(), reply));
+                    assert!(previous.is_none(), "a request is answered once");
                 }
                 Effect::Mark(_) | Effect::DeadLetters(_) => panic!("groups only store and reply"),
             }
         }
     }
 
-    /// Another coordinator, from what was stored.
+    /// Replaces the coordinator with one that has replayed the log. Uncollected replies are lost.
     pub(super) fn reload(&mut self) {
         self.groups = Groups::new(self.next + 2);
         self.answers.clear();
         let log = std::mem::take(&mut self.log);
-        self.with(|groups, at, out| {
+        self.with(|groups, env, effects| {
             for logged in &log {
                 match logged {
                     Logged::Record(stored, producer, timestamp) => {
@@ -142,20 +149,21 @@ impl Bench {
                             timestamp: *timestamp,
                             producer: *producer,
                         };
-                        groups.replay(at, &replayed).unwrap();
+                        groups.replay(env, &replayed).unwrap();
                     }
                     Logged::Marker(marker) => groups.replay_marker(marker),
                 }
             }
-            groups.loaded(at, out);
+            groups.loaded(env, effects);
         });
-        assert!(self.log.is_empty(), "there may be no room for records yet");
+        assert!(self.log.is_empty(), "loading must not append, since the disk may be full");
         self.log.splice(0..0, log);
     }
 
-    /// A coordinator at the same time that has loaded another log.
-    pub(super) fn twin(&self, log: Vec<Logged>) -> Bench {
-        let mut twin = Bench {
+    /// Returns a second harness with the same clock, topics and settings, whose coordinator has
+    /// loaded `log`.
+    pub(super) fn twin/*>fork_with_log*/(&self, log: Vec<Logged>) -> Bench {
+        let mut fork = Bench {
             groups: Groups::new(1),
             topics: self.topics.clone(),
             settings: self.settings,
@@ -165,72 +173,78 @@ impl Bench {
             next: self.next,
             answers: BTreeMap::new(),
         };
-        twin.reload();
-        twin
+        fork.reload();
+        fork
     }
 
-    /// What the coordinator says of all that it knows.
-    pub(super) fn retold(&mut self) -> Vec<Logged> {
+    /// Returns the records in which the coordinator writes out its whole state. The log is
+    /// unchanged.
+    pub(super) fn retold/*>snapshot_log*/(&mut self) -> Vec<Logged> {
         let before = self.log.len();
-        self.with(|groups, at, out| groups.retell(at, out));
+        self.with(|groups, env, effects| groups.retell(env, effects));
         self.log.split_off(before)
     }
 
-    pub(super) fn ask(&mut self, request: Request) -> Token {
+    /// Sends a request, and returns the token under which its reply can be collected.
+    pub(super) fn ask/*>send*/(&mut self, request: Request) -> Token {
         self.next += 1;
         let token = Token(self.next);
         let request = AnyRequest::Group(request);
         let event = Event::Request { token, request };
-        self.with(|groups, at, out| groups.step(at, event, out));
+        self.with(|groups, env, effects| groups.step(env, event, effects));
         token
     }
 
-    pub(super) fn event(&mut self, event: Event) {
+    /// Delivers an event to the coordinator. A transaction marker is also added to the log.
+    pub(super) fn event/*>deliver*/(&mut self, event: Event) {
         if let Event::Marker(marker) = &event {
             self.log.push(Logged::Marker(*marker));
         }
-        self.with(|groups, at, out| groups.step(at, event, out));
+        self.with(|groups, env, effects| groups.step(env, event, effects));
     }
 
-    pub(super) fn answer(&mut self, token: Token) -> Option<Result<Reply>> {
+    /// Removes and returns the reply to a request, or None if there is none yet.
+    pub(super) fn answer/*>take_reply*/(&mut self, token: Token) -> Option<Result<Reply>> {
         self.answers.remove(&token).map(|(_, reply)| reply)
     }
 
-    /// Whether it was refused for good. One that is told to join again may have brought that about.
+    /// Returns whether a request has failed with an error other than `RebalanceInProgress`. A
+    /// request with that error may itself have caused the rebalance.
     pub(super) fn was_refused(&self, token: Token) -> bool {
-        let answer = self.answers.get(&token).map(|(_, reply)| reply);
-        matches!(answer, Some(Err(error)) if *error != Error::RebalanceInProgress)
+        let result = self.answers.get(&token).map(|(_, reply)| reply);
+        matches!(result, Some(Err(error)) if *error != Error::RebalanceInProgress)
     }
 
-    /// As [`Bench::answer`], of a host whose log is committed up to there.
-    pub(super) fn answer_within(
+    /// Removes and returns a reply, if all records before it lie within the first `committed_len`
+    /// entries of the log.
+    pub(super) fn answer_within/*>take_committed_reply*/(
         &mut self,
         token: Token,
-        committed: usize,
+        committed_len: usize,
     ) -> Option<Result<Reply>> {
-        let (after, _) = self.answers.get(&token)?;
-        if *after <= committed {
+        let (required_len, _) = self.answers.get(&token)?;
+        if *required_len <= committed_len {
             self.answer(token)
         } else {
             None
         }
     }
 
-    /// The broker is killed: what was not committed is gone, but for what was written all the same.
-    pub(super) fn crash(&mut self, survives: usize) {
-        self.log.truncate(survives);
+    /// Simulates a crash that keeps only the first `surviving_len` entries of the log, and reloads.
+    pub(super) fn crash(&mut self, surviving_len: usize) {
+        self.log.truncate(surviving_len);
         self.reload();
     }
 
-    /// Asks what is answered at once.
-    pub(super) fn tell(&mut self, request: Request) -> Result<Reply> {
+    /// Sends a request, and returns its reply. Panics unless the reply is immediate.
+    pub(super) fn tell/*>call*/(&mut self, request: Request) -> Result<Reply> {
         let token = self.ask(request);
-        self.answer(token).expect("it is answered at once")
+        self.answer(token).expect("the request has an immediate reply")
     }
 
-    /// Lets time pass, with every tick on the way.
-    pub(super) fn pass(&mut self, by: Duration) {
-        let end = self.now + by;
+    /// Advances the clock, and delivers every tick that falls due on the way.
+    pub(super) fn pass/*>advance*/(&mut self, duration: Duration) {
+        let end = self.now + duration;
         while let Some(due) = self.groups.deadline()
             && due <= end
         {
@@ -240,18 +254,19 @@ impl Bench {
         self.now = end;
     }
 
-    pub(super) fn pass_ms(&mut self, ms: u64) {
+    /// Advances the clock by `ms` milliseconds, with all due ticks.
+    pub(super) fn pass_ms/*>advance_ms*/(&mut self, ms: u64) {
         self.pass(Duration::from_millis(ms));
     }
 }
 
-/// What compaction leaves of a log below `until`, where every transaction has ended: the last record
-/// of each key, in the order of the log, and nothing of aborted transactions.
-pub(super) fn compacted(log: &[Logged], until: usize, tombstones: bool) -> Vec<Logged> {
+/// Returns the log as compacted below `end`, where every transaction must have ended. The last
+/// record of each key remains in order, and aborted records are dropped.
+pub(super) fn compacted(log: &[Logged], end: usize, keeps_tombstones: bool) -> Vec<Logged> {
     let mut aborted = BTreeSet::new();
     let mut last = BTreeMap::new();
-    let mut stays = Vec::new();
-    // From the end on: a producer's next marker decides about its records.
+    let mut retained = Vec::new();
+    // Walk backwards, so that each marker is seen before the records that it decides.
     for (index, logged) in log.iter().enumerate().rev() {
         let is_kept = match logged {
             Logged::Marker(marker) => {
@@ -262,21 +277,22 @@ pub(super) fn compacted(log: &[Logged], until: usize, tombstones: bool) -> Vec<L
                 };
                 true
             }
-            _ if index >= until => true,
+            _ if index >= end => true,
             Logged::Record(_, Some(producer), _) if aborted.contains(&producer.id) => false,
             Logged::Record(stored, ..) => {
                 let is_last = *last.entry(&stored.key).or_insert(index) == index;
-                is_last && (tombstones || stored.value.is_some())
+                is_last && (keeps_tombstones || stored.value.is_some())
             }
         };
         if is_kept {
-            stays.push(logged.clone());
+            retained.push(logged.clone());
         }
     }
-    stays.reverse();
-    stays
+    retained.reverse();
+    retained
 }
 
+/// Returns a JoinGroup request with a session timeout of 10 s and a rebalance timeout of 60 s.
 pub(super) fn join(group: &str, member: &str, protocols: &[&str]) -> Join {
     let protocols = protocols.iter();
     Join {
@@ -297,6 +313,7 @@ pub(super) fn join(group: &str, member: &str, protocols: &[&str]) -> Join {
     }
 }
 
+/// Returns the identity of a dynamic member in a generation.
 pub(super) fn membership(generation: i32, member: &str) -> Membership {
     Membership {
         generation,
@@ -305,6 +322,7 @@ pub(super) fn membership(generation: i32, member: &str) -> Membership {
     }
 }
 
+/// Returns a request that commits `offset` for partition 0 of a topic.
 pub(super) fn commit(group: &str, membership: Membership, topic: &str, offset: i64) -> Commit {
     Commit {
         group: group.to_owned(),
@@ -323,10 +341,12 @@ pub(super) fn commit(group: &str, membership: Membership, topic: &str, offset: i
     }
 }
 
-pub(super) fn outside() -> Membership {
+/// Returns the identity with which admin tools commit: no member id, and generation -1.
+pub(super) fn outside/*>non_member*/() -> Membership {
     membership(-1, "")
 }
 
+/// Returns the producer `id` in epoch 0.
 pub(super) fn producer(id: i64) -> Producer {
     Producer {
         id: ProducerId(id),
@@ -335,12 +355,13 @@ pub(super) fn producer(id: i64) -> Producer {
 }
 
 impl Bench {
-    /// What is committed for partition 0 of a topic.
-    pub(super) fn committed(&mut self, group: &str, topic: &str) -> Option<i64> {
+    /// Returns a group's committed offset for partition 0 of a topic.
+    pub(super) fn committed/*>committed_offset*/(&mut self, group: &str, topic: &str) -> Option<i64> {
         self.fetch(group, topic, false).unwrap()
     }
 
-    pub(super) fn fetch(
+    /// Sends OffsetFetch for partition 0 of a topic, and returns that partition's result.
+    pub(super) fn fetch/*>fetch_offset*/(
         &mut self,
         group: &str,
         topic: &str,
@@ -352,20 +373,22 @@ impl Bench {
             topics: Some(vec![(topic.to_owned(), vec![0])]),
             require_stable,
         };
-        let Ok(Reply::Fetched(found)) = self.tell(Request::Fetch(fetch)) else {
-            panic!("offsets are always told");
+        let Ok(Reply::Fetched(topics)) = self.tell(Request::Fetch(fetch)) else {
+            panic!("the request as a whole succeeds");
         };
-        let (_, found) = found[0].partitions[0].clone();
-        found.map(|found| found.map(|committed| committed.offset.0))
+        let (_, result) = topics[0].partitions[0].clone();
+        result.map(|offset| offset.map(|committed| committed.offset.0))
     }
 
-    pub(super) fn joined(&mut self, token: Token) -> Joined {
+    /// Returns the JoinGroup response for `token`. Panics unless it has arrived and is a success.
+    pub(super) fn joined/*>expect_joined*/(&mut self, token: Token) -> Joined {
         match self.answer(token) {
             Some(Ok(Reply::Joined(joined))) => joined,
             other => panic!("not joined: {other:?}"),
         }
     }
 
+    /// Sends SyncGroup for a member of the group `g`, and returns the request's token.
     pub(super) fn sync(&mut self, joined: &Joined, assignments: &[(&str, &'static [u8])]) -> Token {
         let assignments = assignments.iter();
         self.ask(Request::Sync(Sync {
@@ -379,6 +402,7 @@ impl Bench {
         }))
     }
 
+    /// Sends a classic Heartbeat for a member of the group `g`.
     pub(super) fn heartbeat(&mut self, joined: &Joined) -> Result<Reply> {
         self.tell(Request::Heartbeat(Heartbeat {
             group: "g".to_owned(),
@@ -386,6 +410,7 @@ impl Bench {
         }))
     }
 
+    /// Sends LeaveGroup for a member of the group `g`.
     pub(super) fn leave(&mut self, member: &str) -> Result<Reply> {
         self.tell(Request::Leave(Leave {
             group: "g".to_owned(),
@@ -396,7 +421,8 @@ impl Bench {
         }))
     }
 
-    pub(super) fn state(&mut self, group: &str) -> Result<&'static str> {
+    /// Returns the state that DescribeGroups reports for a classic group.
+    pub(super) fn state/*>classic_state*/(&mut self, group: &str) -> Result<&'static str> {
         match self.tell(Request::Describe(group.to_owned())) {
             Ok(Reply::Described(described)) => Ok(described.state),
             Ok(other) => panic!("{other:?}"),
@@ -404,13 +430,14 @@ impl Bench {
         }
     }
 
-    /// A stable group of one or more members: the first leads.
-    pub(super) fn stable(&mut self, count: usize) -> Vec<Joined> {
-        let asked: Vec<Token> = (0..count)
+    /// Forms the stable classic group `g`, and returns its members' JoinGroup responses with the
+    /// leader's first.
+    pub(super) fn stable/*>form_stable_group*/(&mut self, count: usize) -> Vec<Joined> {
+        let join_tokens: Vec<Token> = (0..count)
             .map(|_| self.ask(Request::Join(join("g", "", &["range"]))))
             .collect();
         self.pass_ms(10_000);
-        let joined: Vec<Joined> = asked.into_iter().map(|token| self.joined(token)).collect();
+        let joined: Vec<Joined> = join_tokens.into_iter().map(|token| self.joined(token)).collect();
         let leader = joined.iter().position(|j| j.leader == j.member).unwrap();
         let tokens: Vec<Token> = joined.iter().map(|j| self.sync(j, &[])).collect();
         assert!(tokens.iter().all(|token| self.answer(*token).is_some()));
@@ -420,10 +447,11 @@ impl Bench {
     }
 }
 
+/// Returns whether a reply is a success without data.
 pub(super) fn is_done(reply: &Result<Reply>) -> bool {
     matches!(reply, Ok(Reply::Done))
 }
 
-pub(super) fn unknown() -> Result<Reply> {
+pub(super) fn unknown/*>unknown_member_error*/() -> Result<Reply> {
     Err(Error::UnknownMember)
 }

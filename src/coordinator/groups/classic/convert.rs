@@ -1,4 +1,4 @@
-//! What a classic group is made of, for a group of KIP-848 that follows it or comes before it.
+//! The classic side of a group's migration to and from the consumer protocol (KIP-848).
 
 use std::ops::RangeInclusive;
 
@@ -10,20 +10,23 @@ use crate::groups::cx::Cx;
 use crate::groups::{Client, Join};
 use crate::{Error, Result};
 
-/// A member of consumers, as it is carried over.
-pub(in super::super) struct Part {
+/// The state of a classic consumer that is carried over when its group changes protocol.
+pub(in super::super) struct Part/*>MigratingMember*/ {
     pub(in super::super) id: String,
-    pub(in super::super) instance: Option<String>,
+    /// The `group.instance.id` of a static member.
+    pub(in super::super) instance/*>instance_id*/: Option<String>,
     pub(in super::super) client: Client,
-    pub(in super::super) session_ms: i32,
-    pub(in super::super) rebalance_ms: i32,
-    /// The chosen one first.
+    pub(in super::super) session_ms/*>session_timeout_ms*/: i32,
+    pub(in super::super) rebalance_ms/*>rebalance_timeout_ms*/: i32,
+    /// The name and metadata of each supported protocol, with the group's selected one first.
     pub(in super::super) protocols: Vec<(String, Bytes)>,
+    /// The member's assignment, as the group's leader encoded it.
     pub(in super::super) assignment: Bytes,
 }
 
 impl Part {
-    pub(in super::super) fn of_join(id: &str, join: &Join) -> Part {
+    /// Creates a member without an assignment from its JoinGroup request.
+    pub(in super::super) fn of_join/*>from_join*/(id: &str, join: &Join) -> Part {
         Part {
             id: id.to_owned(),
             instance: join.instance.clone(),
@@ -41,14 +44,15 @@ impl Classic {
         self.generation
     }
 
-    pub(in super::super) fn parts(&self) -> Vec<Part> {
-        let chosen = self.protocol.as_deref();
+    /// Returns all members, for a migration to the consumer protocol.
+    pub(in super::super) fn parts/*>export_members*/(&self) -> Vec<Part> {
+        let selected = self.protocol.as_deref();
         let members = self.members.iter();
         members
             .map(|(id, member)| {
                 let mut protocols = member.protocols.clone();
-                // A stable sort: the chosen one comes first, the others as they were.
-                protocols.cold_sort_by_key(|(name, _)| Some(name.as_str()) != chosen);
+                // The sort is stable, so the other protocols keep their order of preference.
+                protocols.cold_sort_by_key(|(name, _)| Some(name.as_str()) != selected);
                 Part {
                     id: id.clone(),
                     instance: member.instance.clone(),
@@ -62,8 +66,9 @@ impl Classic {
             .collect()
     }
 
-    /// The group becomes another one: who waits joins that.
-    pub(in super::super) fn dissolve(&mut self, cx: &mut Cx<'_>) {
+    /// Responds to all waiting JoinGroup and SyncGroup requests with `RebalanceInProgress`, so that
+    /// their members rejoin the migrated group.
+    pub(in super::super) fn dissolve/*>fail_pending_requests*/(&mut self, cx: &mut Cx<'_>) {
         for member in self.members.values_mut() {
             let waiting = [member.joining.take(), member.syncing.take()];
             for token in waiting.into_iter().flatten() {
@@ -72,58 +77,64 @@ impl Classic {
         }
     }
 
-    /// A group without members that goes on where one of KIP-848 has ended.
-    pub(in super::super) fn of_nobody(id: &str, generation: i32, since: TimestampMs) -> Classic {
-        let mut group = Classic::new(id, since);
+    /// Creates an empty group that continues from the last epoch of an empty consumer or Streams
+    /// group.
+    pub(in super::super) fn of_nobody/*>new_empty_at_generation*/(id: &str, generation: i32, empty_since: TimestampMs) -> Classic {
+        let mut group = Classic::new(id, empty_since);
         group.generation = generation;
         group.oldest = generation;
         group.protocol_type = super::group::CONSUMER.to_owned();
         group
     }
 
-    /// A group in which every member is told to join again: nobody leads it. Members may be in any of
-    /// these generations.
-    pub(in super::super) fn of_parts(
+    /// Creates a group from the classic members that remain of a consumer group. They may be in any
+    /// of `generations`.
+    ///
+    /// The group has no leader, so [`Classic::resume`] starts a rebalance.
+    pub(in super::super) fn of_parts/*>from_migrating_members*/(
         id: &str,
         generations: RangeInclusive<i32>,
-        parts: Vec<Part>,
+        members: Vec<Part>,
         cx: &Cx<'_>,
     ) -> Classic {
         let mut group = Classic::new(id, cx.wall());
         group.oldest = *generations.start();
         group.generation = *generations.end();
         group.protocol_type = super::group::CONSUMER.to_owned();
-        for part in parts {
-            if let Some(instance) = &part.instance {
-                group.statics.insert(instance.clone(), part.id.clone());
+        for migrating in members {
+            if let Some(instance) = &migrating.instance {
+                group.statics.insert(instance.clone(), migrating.id.clone());
             }
             let member = Member {
-                instance: part.instance,
-                client: part.client,
-                session_ms: part.session_ms,
-                rebalance_ms: part.rebalance_ms,
-                protocols: part.protocols,
-                assignment: part.assignment,
+                instance: migrating.instance,
+                client: migrating.client,
+                session_ms: migrating.session_ms,
+                rebalance_ms: migrating.rebalance_ms,
+                protocols: migrating.protocols,
+                assignment: migrating.assignment,
                 joining: None,
                 syncing: None,
                 is_new: false,
                 synced: true,
                 deadline: Monotonic(0),
             };
-            group.members.insert(part.id, member);
+            group.members.insert(migrating.id, member);
         }
         group.protocol = group.choose();
         group.go(State::Stable, cx);
         group
     }
 
-    /// Whether its members' words are Kafka's own consumers'.
+    /// Checks that the group can migrate to the consumer protocol: it has the protocol type
+    /// `consumer`, and capacity for one more member.
     pub(in super::super) fn check_convertible(&self, members_max: u32) -> Result<()> {
-        let fits = u32::try_from(self.members.len()).is_ok_and(|n| n < members_max);
-        match (self.is_consumers(), fits) {
-            (false, _) => Err(Error::GroupNotFound),
-            (true, false) => Err(Error::GroupFull),
-            (true, true) => Ok(()),
+        let has_capacity = u32::try_from(self.members.len()).is_ok_and(|count| count < members_max);
+        if !self.is_consumers() {
+            return Err(Error::GroupNotFound);
         }
+        if !has_capacity {
+            return Err(Error::GroupFull);
+        }
+        Ok(())
     }
 }

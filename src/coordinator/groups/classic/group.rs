@@ -1,4 +1,4 @@
-//! What a classic group is, and what it says without changing its phase.
+//! The state of a classic group, its stored record, and the requests that cause no rebalance.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,18 +18,26 @@ use crate::groups::records::made;
 use crate::groups::{Client, Described, DescribedMember, Membership, Reply};
 use crate::{Error, Result, Stored};
 
-/// The protocol type of Kafka's own consumers: its metadata names topics.
-pub(in super::super) const CONSUMER: &str = "consumer";
+/// The protocol type of Kafka's consumers, whose member metadata lists the subscribed topics.
+pub(in super::super) const CONSUMER/*>CONSUMER_PROTOCOL_TYPE*/: &str = "consumer";
+/// The version in which `GroupMetadataValue` records are written.
+const GROUP_METADATA_VERSION: i16 = 3;
 
+/// The phase of a classic group in the rebalance protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in super::super) enum State {
+pub(in super::super) enum State/*>ClassicGroupState*/ {
+    /// The group has no members, but may have offsets.
     Empty,
-    Preparing,
-    Completing,
+    /// The group waits for its members to send JoinGroup.
+    Preparing/*>PreparingRebalance*/,
+    /// The group waits for the leader's SyncGroup with the assignments.
+    Completing/*>CompletingRebalance*/,
+    /// The assignments of the current generation are available.
     Stable,
 }
 
 impl State {
+    /// Returns Kafka's name of the state, as DescribeGroups and ListGroups report it.
     pub(in super::super) fn name(self) -> &'static str {
         match self {
             State::Empty => "Empty",
@@ -40,38 +48,43 @@ impl State {
     }
 }
 
-/// While a group prepares.
+/// The timing of the phase in which a rebalance waits for JoinGroup requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Preparing {
-    /// When those who have not joined are left behind.
-    pub(super) until: Monotonic,
-    /// The group was empty: it waits for more members, and may for that much longer.
-    pub(super) initial: Option<Duration>,
-    /// A member has come since the wait was set.
-    pub(super) grown: bool,
+pub(super) struct Preparing/*>JoinPhase*/ {
+    /// The time at which the rebalance continues without the members that have not joined.
+    pub(super) until/*>deadline*/: Monotonic,
+    /// The time by which the wait for more members may still be extended. None unless the group was
+    /// empty.
+    pub(super) initial/*>initial_delay_left*/: Option<Duration>,
+    /// A member was added since the deadline was set.
+    pub(super) grown/*>has_new_member*/: bool,
 }
 
-pub(in super::super) struct Classic {
+/// The membership of a group that uses JoinGroup and SyncGroup, in which the leader assigns.
+pub(in super::super) struct Classic/*>ClassicGroup*/ {
     pub(in super::super) id: String,
     pub(super) state: State,
-    /// Since when it is in its state.
-    pub(in super::super) since: TimestampMs,
+    /// The time of the last change of state.
+    pub(in super::super) since/*>state_since*/: TimestampMs,
     pub(super) generation: i32,
-    /// The oldest generation that members may be in. It is an older one in a group that was one of
-    /// KIP-848, until its members have joined again.
-    pub(super) oldest: i32,
-    /// Empty before the first member.
+    /// The oldest generation that is still accepted. It is below the current one after a migration
+    /// from KIP-848, until the members have rejoined.
+    pub(super) oldest/*>oldest_generation*/: i32,
+    /// The kind of members, such as `consumer` or `connect`. Empty before the first member joins.
     pub(in super::super) protocol_type: String,
+    /// The protocol selected for this generation, such as the name of an assignor.
     pub(super) protocol: Option<String>,
+    /// The id of the member that computes the assignments.
     pub(super) leader: Option<String>,
     pub(super) members: BTreeMap<String, Member>,
-    /// Members by the instance of a static member.
-    pub(super) statics: BTreeMap<String, String>,
-    /// Ids that were given out, until when they may be used.
-    pub(super) invited: BTreeMap<String, Monotonic>,
-    pub(super) preparing: Option<Preparing>,
-    /// While it completes: when members that did not ask for their assignment are left behind.
-    pub(super) sync_until: Option<Monotonic>,
+    /// The current member id of each `group.instance.id`.
+    pub(super) statics/*>static_members*/: BTreeMap<String, String>,
+    /// The member ids that were issued but have not joined yet (KIP-394), each with its expiry.
+    pub(super) invited/*>pending_members*/: BTreeMap<String, Monotonic>,
+    /// The timing of the join phase, while the group prepares a rebalance.
+    pub(super) preparing/*>join_phase*/: Option<Preparing>,
+    /// The time at which the members that have not sent SyncGroup are removed.
+    pub(super) sync_until/*>sync_deadline*/: Option<Monotonic>,
 }
 
 impl Classic {
@@ -101,22 +114,26 @@ impl Classic {
         self.state
     }
 
-    /// Nobody is in it, and nobody is about to be.
+    /// Returns whether the group has no members, including pending ones.
     pub(in super::super) fn is_vacant(&self) -> bool {
         self.state == State::Empty && self.members.is_empty() && self.invited.is_empty()
     }
 
+    /// Returns whether the group may have a record in the log, which is so from its first
+    /// generation on.
     pub(in super::super) fn was_stored(&self) -> bool {
         self.generation > 0
     }
 
-    /// How long the slowest member may take to join, or to ask for its assignment.
-    pub(super) fn longest_rebalance(&self) -> Duration {
+    /// Returns the longest rebalance timeout of any member, which limits both the join and the sync
+    /// phase.
+    pub(super) fn longest_rebalance/*>rebalance_timeout*/(&self) -> Duration {
         let longest = self.members.values().map(Member::rebalance).max();
         longest.unwrap_or_default()
     }
 
-    pub(super) fn go(&mut self, state: State, cx: &Cx<'_>) {
+    /// Changes the state, and clears the deadlines of other phases.
+    pub(super) fn go/*>transition_to*/(&mut self, state: State, cx: &Cx<'_>) {
         self.state = state;
         self.since = cx.wall();
         if state != State::Preparing {
@@ -127,20 +144,24 @@ impl Classic {
         }
     }
 
-    /// The member that says who it is, if it is that.
-    pub(super) fn member_of(&self, membership: &Membership) -> Result<&str> {
+    /// Checks that a request comes from a current member, and returns that member's id.
+    ///
+    /// # Errors
+    /// `UnknownMember`, or `FencedInstance` if another member has taken over the instance id.
+    pub(super) fn member_of/*>validate_member*/(&self, membership: &Membership) -> Result<&str> {
         if let Some(instance) = &membership.instance {
-            let holder = self.statics.get(instance).ok_or(Error::UnknownMember)?;
-            return if *holder == membership.member {
-                Ok(holder)
+            let current_id = self.statics.get(instance).ok_or(Error::UnknownMember)?;
+            return if *current_id == membership.member {
+                Ok(current_id)
             } else {
                 Err(Error::FencedInstance)
             };
         }
-        let known = self.members.get_key_value(&membership.member);
-        known.map(|(id, _)| id.as_str()).ok_or(Error::UnknownMember)
+        let entry = self.members.get_key_value(&membership.member);
+        entry.map(|(id, _)| id.as_str()).ok_or(Error::UnknownMember)
     }
 
+    /// Returns `IllegalGeneration` unless the request's generation is still accepted.
     pub(super) fn check_generation(&self, membership: &Membership) -> Result<()> {
         if (self.oldest..=self.generation).contains(&membership.generation) {
             Ok(())
@@ -149,9 +170,9 @@ impl Classic {
         }
     }
 
-    /// It has been heard of: its session begins anew. One that waits for its first generation cannot
-    /// say anything meanwhile, so it has longer.
-    pub(super) fn touch(&mut self, member: &str, cx: &mut Cx<'_>) {
+    /// Restarts a member's session timeout. A new member that waits for its first generation cannot
+    /// send heartbeats, so it gets [`FIRST_JOIN_MAX`] instead.
+    pub(super) fn touch/*>renew_session*/(&mut self, member: &str, cx: &mut Cx<'_>) {
         if let Some(member) = self.members.get_mut(member) {
             member.deadline = cx.wake_in(if member.is_new && member.joining.is_some() {
                 FIRST_JOIN_MAX
@@ -161,6 +182,8 @@ impl Classic {
         }
     }
 
+    /// Handles Heartbeat: renews the session, and returns `RebalanceInProgress` if the member must
+    /// rejoin.
     pub(in super::super) fn heartbeat(
         &mut self,
         membership: &Membership,
@@ -181,70 +204,78 @@ impl Classic {
         }
     }
 
-    /// Whether offsets may be committed. `transactional`: the producer vouches for itself.
+    /// Checks whether the sender may commit offsets, and renews its session if it is a member.
+    ///
+    /// A transactional commit is also accepted without a member id, and while a rebalance
+    /// completes.
     pub(in super::super) fn check_commit(
         &mut self,
         membership: &Membership,
-        transactional: bool,
+        is_transactional: bool,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
-        let outside = membership.generation < 0;
-        if outside && self.state == State::Empty {
+        let has_no_generation = membership.generation < 0;
+        // Admin tools and consumers with manual assignment commit without a generation.
+        if has_no_generation && self.state == State::Empty {
             return Ok(());
         }
-        let named = !membership.member.is_empty() || membership.instance.is_some();
-        if !outside || named {
+        let names_member = !membership.member.is_empty() || membership.instance.is_some();
+        if !has_no_generation || names_member {
             let member = self.member_of(membership)?.to_owned();
             self.check_generation(membership)?;
-            if self.state == State::Completing && !transactional {
+            if self.state == State::Completing && !is_transactional {
                 return Err(Error::RebalanceInProgress);
             }
             self.touch(&member, cx);
             return Ok(());
         }
-        if transactional {
-            // A transaction without a member comes from a producer of before KIP-447.
+        if is_transactional {
+            // Producers from before KIP-447 send no member id.
             Ok(())
         } else {
             Err(Error::UnknownMember)
         }
     }
 
-    /// Whether a consumer of this group reads the topic, or may: one that does not say which topics
-    /// it reads may read any.
-    pub(in super::super) fn subscribes(&self, topic: &str) -> bool {
+    /// Returns whether any member subscribes to the topic. A subscription that cannot be decoded
+    /// counts as including every topic.
+    pub(in super::super) fn subscribes/*>is_subscribed_to*/(&self, topic: &str) -> bool {
         self.members.values().any(|member| {
-            let chosen = self.protocol.as_deref();
-            let metadata = member.metadata(chosen.unwrap_or_default());
+            let selected = self.protocol.as_deref();
+            let metadata = member.metadata(selected.unwrap_or_default());
             let subscription = ConsumerProtocolSubscription::decode(&metadata);
             subscription.map_or(true, |s| s.topics.iter().any(|name| name == topic))
         })
     }
 
+    /// Returns the topics in the members' assignments, with duplicates. Returns none unless the
+    /// members are consumers.
     pub(in super::super) fn assigned_topics(&self) -> impl Iterator<Item = &str> {
         let members = self.members.values().filter(|_| self.is_consumers());
-        let all = members.filter_map(|m| ConsumerProtocolAssignment::decode(&m.assignment).ok());
-        all.flat_map(|one| Vec::from_iter(one.assigned_partitions.iter().map(|of| of.topic)))
+        let assignments = members.filter_map(|m| ConsumerProtocolAssignment::decode(&m.assignment).ok());
+        assignments.flat_map(|assignment| Vec::from_iter(assignment.assigned_partitions.iter().map(|partitions| partitions.topic)))
     }
 
-    pub(in super::super) fn is_consumers(&self) -> bool {
+    pub(in super::super) fn is_consumers/*>has_consumer_protocol_type*/(&self) -> bool {
         self.protocol_type == CONSUMER
     }
 
+    /// Returns the group for DescribeGroups. The protocol, metadata and assignments are empty
+    /// unless the group is stable.
     pub(in super::super) fn describe(&self) -> Described {
-        let settled = self.state == State::Stable;
-        let chosen = self.protocol.clone().filter(|_| settled);
-        let protocol = chosen.unwrap_or_default();
+        let is_stable = self.state == State::Stable;
+        let selected = self.protocol.clone().filter(|_| is_stable);
+        let protocol = selected.unwrap_or_default();
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             id: id.clone(),
             instance: member.instance.clone(),
             client: member.client.clone(),
-            metadata: if settled {
+            metadata: if is_stable {
                 member.metadata(&protocol)
             } else {
                 Bytes::new()
             },
-            assignment: if settled {
+            assignment: if is_stable {
                 member.assignment.clone()
             } else {
                 Bytes::new()
@@ -258,25 +289,27 @@ impl Classic {
         }
     }
 
-    /// The record of the group as it is.
-    pub(in super::super) fn record(&self) -> Stored {
+    /// Returns the `GroupMetadata` record that stores the group's current state.
+    pub(in super::super) fn record/*>to_record*/(&self) -> Stored {
         self.record_with(self.leader.as_deref())
     }
 
-    /// The same, also between two generations: then nobody leads it, and its members join again.
-    pub(in super::super) fn retell(&self) -> Stored {
-        let rests = matches!(self.state, State::Empty | State::Stable);
-        self.record_with(self.leader.as_deref().filter(|_| rests))
+    /// Returns a `GroupMetadata` record that is valid even during a rebalance. It then has no
+    /// leader, so loading it makes the members rejoin.
+    pub(in super::super) fn retell/*>to_snapshot_record*/(&self) -> Stored {
+        let is_at_rest = matches!(self.state, State::Empty | State::Stable);
+        self.record_with(self.leader.as_deref().filter(|_| is_at_rest))
     }
 
-    fn record_with(&self, leader: Option<&str>) -> Stored {
-        let chosen = self.protocol.as_deref();
-        let kept: Vec<(&String, &Member, Bytes)> = self
+    /// Encodes the group's `GroupMetadata` record with the given leader.
+    fn record_with/*>record_with_leader*/(&self, leader: Option<&str>) -> Stored {
+        let selected = self.protocol.as_deref();
+        let subscriptions: Vec<(&String, &Member, Bytes)> = self
             .members
             .iter()
-            .map(|(id, member)| (id, member, member.metadata(chosen.unwrap_or_default())))
+            .map(|(id, member)| (id, member, member.metadata(selected.unwrap_or_default())))
             .collect();
-        let members: Vec<GroupMetadataMember<'_>> = kept
+        let members: Vec<GroupMetadataMember<'_>> = subscriptions
             .iter()
             .map(|(id, member, metadata)| GroupMetadataMember {
                 member_id: id,
@@ -292,19 +325,19 @@ impl Classic {
         let value = GroupMetadataValue {
             protocol_type: &self.protocol_type,
             generation: self.generation,
-            protocol: chosen,
+            protocol: selected,
             leader,
             current_state_timestamp: self.since.0,
             members: Array::from(members),
         };
         Stored {
             key: made(GroupMetadataKey { group: &self.id }.encode()),
-            value: Some(made(value.encode(3))),
+            value: Some(made(value.encode(GROUP_METADATA_VERSION))),
         }
     }
 
-    /// The group of a record. Its members have yet to be heard of; see [`Classic::resume`].
-    pub(in super::super) fn restore(id: &str, value: &GroupMetadataValue<'_>) -> Self {
+    /// Restores a group from its record. The sessions don't run until [`Classic::resume`].
+    pub(in super::super) fn restore/*>from_record*/(id: &str, value: &GroupMetadataValue<'_>) -> Self {
         let mut group = Self::new(id, TimestampMs(value.current_state_timestamp));
         group.generation = value.generation;
         group.oldest = value.generation;
@@ -322,8 +355,9 @@ impl Classic {
                 },
                 session_ms,
                 rebalance_ms: match stored.rebalance_timeout {
+                    // Version 0 of the record has no rebalance timeout.
                     -1 => session_ms,
-                    given => given,
+                    timeout_ms => timeout_ms,
                 },
                 protocols: vec![(protocol, Bytes::copy_from_slice(stored.subscription))],
                 assignment: Bytes::copy_from_slice(stored.assignment),
@@ -334,8 +368,8 @@ impl Classic {
                 deadline: Monotonic(0),
             };
             if let Some(instance) = &member.instance {
-                let holder = stored.member_id.to_owned();
-                group.statics.insert(instance.clone(), holder);
+                let member_id = stored.member_id.to_owned();
+                group.statics.insert(instance.clone(), member_id);
             }
             group.members.insert(stored.member_id.to_owned(), member);
         }
@@ -345,26 +379,26 @@ impl Classic {
         group
     }
 
-    /// The state is loaded, or nobody could be heard for a while: every member has its session, and the
-    /// group the time of its phase.
+    /// Restarts all sessions and phase deadlines, after a load or a stall in which no requests
+    /// could be received.
     pub(in super::super) fn resume(&mut self, cx: &mut Cx<'_>) {
         let members: Vec<String> = self.members.keys().cloned().collect();
         for member in members {
             self.touch(&member, cx);
         }
-        for until in self.invited.values_mut() {
-            *until = cx.wake_in(cx.settings().session_min).max(*until);
+        for deadline in self.invited.values_mut() {
+            *deadline = cx.wake_in(cx.settings().session_min).max(*deadline);
         }
-        let longest = self.longest_rebalance();
-        if let Some(preparing) = &mut self.preparing {
-            preparing.until = cx.wake_in(match preparing.initial {
+        let rebalance_timeout = self.longest_rebalance();
+        if let Some(join_phase) = &mut self.preparing {
+            join_phase.until = cx.wake_in(match join_phase.initial {
                 Some(_) => cx.settings().initial_delay,
-                None => longest,
+                None => rebalance_timeout,
             });
         }
-        self.sync_until = self.sync_until.map(|_| cx.wake_in(longest));
+        self.sync_until = self.sync_until.map(|_| cx.wake_in(rebalance_timeout));
         if self.leader.is_none() && !self.members.is_empty() {
-            // It was stored between two generations.
+            // The group was stored during a rebalance, or has just migrated from KIP-848.
             self.rebalance(cx);
         }
     }

@@ -1,4 +1,4 @@
-//! JoinGroup: who is in, and under which id.
+//! JoinGroup: admits members, and assigns their ids.
 
 use std::time::Duration;
 
@@ -7,20 +7,21 @@ use crate::groups::cx::Cx;
 use crate::groups::{Join, Joined, JoinedMember, Reply};
 use crate::{Error, Result, Token};
 
-/// How long a member may stay in its first rebalance without a sign of life.
-pub(super) const FIRST_JOIN_MAX: Duration = Duration::from_secs(5 * 60);
+/// The time that a new member may wait for its first generation before it is removed.
+pub(super) const FIRST_JOIN_MAX/*>NEW_MEMBER_JOIN_TIMEOUT*/: Duration = Duration::from_secs(5 * 60);
 
-/// What becomes of the members that there are when one comes.
+/// The effect of a JoinGroup request from an existing member.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kept {
-    /// They are told the generation that there is.
-    Generation,
-    /// A new generation begins.
-    Nothing,
+enum Kept/*>RejoinOutcome*/ {
+    /// The member receives the current generation at once.
+    Generation/*>SameGeneration*/,
+    /// The member waits for a new generation.
+    Nothing/*>Rebalance*/,
 }
 
 impl Join {
-    pub(in super::super) fn check_session(&self, cx: &Cx<'_>) -> Result<()> {
+    /// Checks that the requested session timeout lies within the configured bounds.
+    pub(in super::super) fn check_session/*>check_session_timeout*/(&self, cx: &Cx<'_>) -> Result<()> {
         let session = u64::try_from(self.session_ms).map_err(|_| Error::InvalidSessionTimeout)?;
         let session = Duration::from_millis(session);
         let settings = cx.settings();
@@ -33,15 +34,16 @@ impl Join {
 }
 
 impl Classic {
-    /// Answers, now or when the group's next generation begins.
+    /// Handles JoinGroup. The response is sent at once, or when the next generation begins.
     pub(in super::super) fn join(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) {
         if let Err(error) = self.try_join(join, token, cx) {
             cx.reply(token, Err(error));
         }
     }
 
-    /// Whether a member may join as it asks to. Nothing has changed yet.
-    pub(in super::super) fn judge(&self, join: &Join, cx: &Cx<'_>) -> Result<()> {
+    /// Checks a JoinGroup request's session timeout and protocols, and the group's size limit.
+    /// Changes nothing.
+    pub(in super::super) fn judge/*>validate_join*/(&self, join: &Join, cx: &Cx<'_>) -> Result<()> {
         join.check_session(cx)?;
         self.check_room(join, cx.settings().members_max)?;
         if self.supports(join) {
@@ -51,6 +53,8 @@ impl Classic {
         }
     }
 
+    /// Validates a JoinGroup request, and dispatches it by the kind of member. The caller sends any
+    /// error.
     fn try_join(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) -> Result<()> {
         self.judge(join, cx)?;
         match (join.member.is_empty(), &join.instance) {
@@ -61,61 +65,71 @@ impl Classic {
         Ok(())
     }
 
-    fn check_room(&self, join: &Join, members_max: u32) -> Result<()> {
-        let full = |members: usize| members >= usize::try_from(members_max).unwrap_or(usize::MAX);
-        let known = self.members.get(&join.member);
-        let is_static = join.instance.as_ref();
-        let holds = is_static.is_some_and(|instance| self.statics.contains_key(instance));
-        let room = match (self.state, known) {
+    /// Returns `GroupFull` if accepting this member would exceed `members_max`.
+    fn check_room/*>check_capacity*/(&self, join: &Join, members_max: u32) -> Result<()> {
+        let is_full = |members: usize| members >= usize::try_from(members_max).unwrap_or(usize::MAX);
+        let existing = self.members.get(&join.member);
+        let instance_id = join.instance.as_ref();
+        let is_known_instance = instance_id.is_some_and(|instance| self.statics.contains_key(instance));
+        let has_capacity = match (self.state, existing) {
             (State::Empty, _) => true,
-            // Whoever joins first in a rebalance stays; others wait for the next.
+            // During a rebalance, the members that join first get the available slots.
             (State::Preparing, Some(member)) if member.joining.is_some() => true,
-            (State::Preparing, _) if !holds => !full(self.joining_count()),
+            (State::Preparing, _) if !is_known_instance => !is_full(self.joining_count()),
             (_, Some(_)) => true,
-            _ => holds || !full(self.members.len()),
+            _ => is_known_instance || !is_full(self.members.len()),
         };
-        if room { Ok(()) } else { Err(Error::GroupFull) }
+        if has_capacity { Ok(()) } else { Err(Error::GroupFull) }
     }
 
+    /// Returns the number of members that wait in JoinGroup, plus the pending member ids.
     fn joining_count(&self) -> usize {
         let joining = self.members.values().filter(|m| m.joining.is_some());
         joining.count() + self.invited.len()
     }
 
-    fn supports(&self, join: &Join) -> bool {
+    /// Returns whether the request has the group's protocol type, and a protocol that all other
+    /// members support.
+    fn supports/*>supports_protocols*/(&self, join: &Join) -> bool {
         if join.protocol_type.is_empty() || join.protocols.is_empty() {
             return false;
         }
         if self.members.is_empty() {
             return true;
         }
-        // Who joins again is asked by what it says now.
+        // A member that rejoins is not bound by its own earlier protocols.
         let others = self.members.iter().filter(|(id, _)| **id != join.member);
-        let common = |name: &str| others.clone().all(|(_, member)| member.has(name));
+        let is_common = |name: &str| others.clone().all(|(_, member)| member.has(name));
         self.protocol_type == join.protocol_type
-            && join.protocols.iter().any(|(name, _)| common(name))
+            && join.protocols.iter().any(|(name, _)| is_common(name))
     }
 
-    fn join_new(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) {
+    /// Handles a dynamic member without an id. A client that supports KIP-394 only receives an id,
+    /// with which it must join again.
+    fn join_new/*>join_new_dynamic*/(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) {
         let id = cx.member_id(&join.client.id);
         if join.abilities.takes_id {
-            let session = u64::try_from(join.session_ms).unwrap_or(0);
-            let until = cx.wake_in(Duration::from_millis(session));
-            self.invited.insert(id.clone(), until);
+            let session_ms = u64::try_from(join.session_ms).unwrap_or(0);
+            let deadline = cx.wake_in(Duration::from_millis(session_ms));
+            self.invited.insert(id.clone(), deadline);
             return cx.reply(token, Ok(Reply::JoinAs(id)));
         }
         self.add(id, join, token, cx);
     }
 
-    fn join_static(&mut self, join: &Join, instance: &str, token: Token, cx: &mut Cx<'_>) {
+    /// Handles a static member without a member id. It replaces any member with the same instance
+    /// id.
+    fn join_static/*>join_new_static*/(&mut self, join: &Join, instance: &str, token: Token, cx: &mut Cx<'_>) {
         let id = cx.member_id(instance);
         match self.statics.get(instance).cloned() {
             None => self.add(id, join, token, cx),
-            Some(old) => self.replace(&old, id, join, token, cx),
+            Some(old_id) => self.replace(&old_id, id, join, token, cx),
         }
     }
 
-    fn join_known(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) -> Result<()> {
+    /// Handles a request that has a member id: admits a pending member, or lets an existing one
+    /// rejoin.
+    fn join_known/*>join_with_member_id*/(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) -> Result<()> {
         if self.invited.remove(&join.member).is_some() {
             if join.instance.is_some() {
                 return Err(Error::InvalidRequest);
@@ -129,20 +143,21 @@ impl Classic {
             instance: join.instance.clone(),
         })?;
         let id = id.to_owned();
-        let same = self.members.get(&id).map(|m| m.protocols == join.protocols);
-        let leads = self.leader.as_ref() == Some(&id);
-        let kept = match (self.state, same) {
+        let has_same_protocols = self.members.get(&id).map(|m| m.protocols == join.protocols);
+        let is_leader = self.leader.as_ref() == Some(&id);
+        let outcome = match (self.state, has_same_protocols) {
             (State::Empty, _) => return Err(Error::UnknownMember),
-            // It has not heard the answer to its request, or wants nothing new.
+            // The member has missed its response, or has changed nothing. But a stable group's
+            // leader rejoins to trigger a rebalance.
             (State::Completing, Some(true)) => Kept::Generation,
-            (State::Stable, Some(true)) if !leads => Kept::Generation,
+            (State::Stable, Some(true)) if !is_leader => Kept::Generation,
             _ => Kept::Nothing,
         };
-        match kept {
+        match outcome {
             Kept::Generation => {
                 self.touch(&id, cx);
-                let shown = self.state == State::Completing;
-                let joined = self.joined(&id, shown);
+                let includes_members = self.state == State::Completing;
+                let joined = self.joined(&id, includes_members);
                 cx.reply(token, Ok(Reply::Joined(joined)));
             }
             Kept::Nothing => {
@@ -157,8 +172,8 @@ impl Classic {
         Ok(())
     }
 
-    /// A new member, which waits for the next generation.
-    fn add(&mut self, id: String, join: &Join, token: Token, cx: &mut Cx<'_>) {
+    /// Adds a member that waits for the next generation, and starts a rebalance.
+    fn add/*>add_member*/(&mut self, id: String, join: &Join, token: Token, cx: &mut Cx<'_>) {
         let mut member = Member::new(join, cx.wake_in(FIRST_JOIN_MAX));
         member.joining = Some(token);
         if let Some(instance) = &join.instance {
@@ -171,39 +186,40 @@ impl Classic {
             self.leader = Some(id.clone());
         }
         self.members.insert(id, member);
-        if let Some(preparing) = &mut self.preparing {
-            preparing.grown = true;
+        if let Some(join_phase) = &mut self.preparing {
+            join_phase.grown = true;
         }
         self.rebalance(cx);
     }
 
-    /// A static member comes back without its id: the one that has its place is fenced. If the group
-    /// is stable and goes on with the same protocol, nobody else notices.
-    fn replace(&mut self, old: &str, id: String, join: &Join, token: Token, cx: &mut Cx<'_>) {
-        let Some(mut member) = self.members.remove(old) else {
+    /// Gives a restarted static member the new `id`, and fences its old one. No rebalance is needed
+    /// if the group is stable and keeps its protocol.
+    fn replace/*>replace_static_member*/(&mut self, old_id: &str, id: String, join: &Join, token: Token, cx: &mut Cx<'_>) {
+        let Some(mut member) = self.members.remove(old_id) else {
             return self.add(id, join, token, cx);
         };
         let waiting = [member.joining.take(), member.syncing.take()];
         for waiting in waiting.into_iter().flatten() {
             cx.reply(waiting, Err(Error::FencedInstance));
         }
-        let before = self.leader.clone();
+        let previous_leader = self.leader.clone();
         member.update(join);
         if let Some(instance) = &member.instance {
             self.statics.insert(instance.clone(), id.clone());
         }
-        if before.as_deref() == Some(old) {
+        if previous_leader.as_deref() == Some(old_id) {
             self.leader = Some(id.clone());
         }
         self.members.insert(id.clone(), member);
         if self.state == State::Stable && self.choose() == self.protocol {
-            let leads = self.leader.as_ref() == Some(&id);
-            let skips = leads && join.abilities.skips_assignment;
-            let mut joined = self.joined(&id, skips);
-            joined.skip_assignment = skips;
-            if leads && !skips {
-                // It cannot be told to leave the assignment alone, so it is not told that it leads.
-                joined.leader = before.unwrap_or_default();
+            let is_leader = self.leader.as_ref() == Some(&id);
+            let skips_assignment = is_leader && join.abilities.skips_assignment;
+            let mut joined = self.joined(&id, skips_assignment);
+            joined.skip_assignment = skips_assignment;
+            if is_leader && !skips_assignment {
+                // This client can't be instructed to skip the assignment (KIP-814), so hide that it
+                // is the leader.
+                joined.leader = previous_leader.unwrap_or_default();
             }
             self.touch(&id, cx);
             cx.store(self.record());
@@ -216,11 +232,12 @@ impl Classic {
         self.rebalance(cx);
     }
 
-    /// The answer to a member of this generation. `shown`: the leader gets the members.
-    pub(super) fn joined(&self, id: &str, shown: bool) -> Joined {
+    /// Builds a member's JoinGroup response for the current generation. With `includes_members`,
+    /// the leader's response lists all members.
+    pub(super) fn joined/*>join_response*/(&self, id: &str, includes_members: bool) -> Joined {
         let protocol = self.protocol.clone().unwrap_or_default();
         let leader = self.leader.clone().unwrap_or_default();
-        let members = if shown && leader == id {
+        let members = if includes_members && leader == id {
             self.members
                 .iter()
                 .map(|(id, member)| JoinedMember {
@@ -244,9 +261,10 @@ impl Classic {
     }
 }
 
-/// The place of a request that waits; one before it is told to join again.
-pub(super) fn wait(place: &mut Option<Token>, token: Token, cx: &mut Cx<'_>) {
-    if let Some(before) = place.replace(token) {
-        cx.reply(before, Err(Error::RebalanceInProgress));
+/// Stores a request's token until it can be completed. An earlier request in the slot fails with
+/// `RebalanceInProgress`.
+pub(super) fn wait/*>park_request*/(slot: &mut Option<Token>, token: Token, cx: &mut Cx<'_>) {
+    if let Some(previous) = slot.replace(token) {
+        cx.reply(previous, Err(Error::RebalanceInProgress));
     }
 }

@@ -8,28 +8,31 @@ use corelog_base::Monotonic;
 use crate::Token;
 use crate::groups::{Client, Join};
 
-pub(in super::super) struct Member {
-    /// Of a static member.
-    pub(super) instance: Option<String>,
+/// A member of a classic group, with its session and its waiting requests.
+pub(in super::super) struct Member/*>ClassicGroupMember*/ {
+    /// The `group.instance.id` of a static member.
+    pub(super) instance/*>instance_id*/: Option<String>,
     pub(super) client: Client,
-    pub(super) session_ms: i32,
-    pub(super) rebalance_ms: i32,
-    /// The most wanted first.
+    pub(super) session_ms/*>session_timeout_ms*/: i32,
+    pub(super) rebalance_ms/*>rebalance_timeout_ms*/: i32,
+    /// The name and metadata of each supported protocol, in order of preference.
     pub(super) protocols: Vec<(String, Bytes)>,
+    /// The opaque assignment from the group's leader.
     pub(super) assignment: Bytes,
-    /// It waits for the next generation.
-    pub(super) joining: Option<Token>,
-    /// It waits for its assignment.
-    pub(super) syncing: Option<Token>,
-    /// It has not been in any generation yet: it may be lost while it joins.
+    /// The JoinGroup request that waits for the next generation.
+    pub(super) joining/*>pending_join*/: Option<Token>,
+    /// The SyncGroup request that waits for the leader's assignment.
+    pub(super) syncing/*>pending_sync*/: Option<Token>,
+    /// The member has not been in any generation yet, so it may expire while it waits to join.
     pub(super) is_new: bool,
-    /// It has asked for its assignment in this generation.
-    pub(super) synced: bool,
-    /// When it is lost if nothing is heard of it.
-    pub(super) deadline: Monotonic,
+    /// The member has sent SyncGroup in this generation, or does not need to.
+    pub(super) synced/*>has_synced*/: bool,
+    /// The time at which the member is removed, unless it makes contact.
+    pub(super) deadline/*>session_deadline*/: Monotonic,
 }
 
-fn millis(ms: i32) -> Duration {
+/// Converts a timeout from a request. A negative one becomes zero.
+fn millis/*>duration_from_ms*/(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
@@ -50,7 +53,7 @@ impl Member {
         }
     }
 
-    /// What it says now of itself.
+    /// Takes over the client, timeouts and protocols of a new JoinGroup request.
     pub(super) fn update(&mut self, join: &Join) {
         self.client = join.client.clone();
         self.session_ms = join.session_ms;
@@ -58,21 +61,22 @@ impl Member {
         self.protocols.clone_from(&join.protocols);
     }
 
-    pub(super) fn session(&self) -> Duration {
+    pub(super) fn session/*>session_timeout*/(&self) -> Duration {
         millis(self.session_ms)
     }
 
-    pub(super) fn rebalance(&self) -> Duration {
+    pub(super) fn rebalance/*>rebalance_timeout*/(&self) -> Duration {
         millis(self.rebalance_ms)
     }
 
-    /// What it says of itself under a protocol; nothing if it does not have it.
+    /// Returns the member's metadata for a protocol, which is empty if it doesn't support the
+    /// protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
-        let found = self.protocols.iter().find(|(name, _)| name == protocol);
-        found.map_or_else(Bytes::new, |(_, metadata)| metadata.clone())
+        let entry = self.protocols.iter().find(|(name, _)| name == protocol);
+        entry.map_or_else(Bytes::new, |(_, metadata)| metadata.clone())
     }
 
-    pub(super) fn has(&self, protocol: &str) -> bool {
+    pub(super) fn has/*>supports_protocol*/(&self, protocol: &str) -> bool {
         self.protocols.iter().any(|(name, _)| name == protocol)
     }
 }

@@ -1,19 +1,20 @@
-//! Groups of the classic protocol (JoinGroup, SyncGroup): the members choose a protocol that all of
-//! them have, and one of them, the leader, says what each gets. What protocols and assignments mean
-//! is between the members.
+//! Groups of the classic protocol (JoinGroup, SyncGroup).
+//!
+//! The coordinator selects a protocol that all members support, and one member, the leader,
+//! computes the assignments. Protocols and assignments are opaque to the rebalance.
 //!
 //! | state | meaning |
 //! |---|---|
-//! | empty | no members; offsets may be there |
-//! | preparing | a generation ends: members join, until all have or the time is up |
-//! | completing | all know the generation; the leader has yet to say who gets what |
-//! | stable | every member can have its assignment |
+//! | `Empty` | there are no members, but there may be offsets |
+//! | `PreparingRebalance` | members join, until all have or the rebalance timeout expires |
+//! | `CompletingRebalance` | the new generation waits for the leader's assignments |
+//! | `Stable` | every member can fetch its assignment |
 
 mod convert;
 mod group;
 mod join;
 mod member;
-mod phase;
+mod phase/*>rebalance*/;
 mod sync;
 
 pub(super) use convert::Part;

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader says what each member gets, and every member asks for it.
+//! SyncGroup: the leader provides the assignments, and every member fetches its own.
 
 use super::join::wait;
 use super::{Classic, State};
@@ -7,17 +7,18 @@ use crate::groups::{Reply, Sync, Synced};
 use crate::{Error, Result, Token};
 
 impl Classic {
-    /// Answers, now or when the leader has said what each member gets.
+    /// Handles SyncGroup. The response is sent at once, or when the leader's assignments arrive.
     pub(in super::super) fn sync(&mut self, sync: &Sync, token: Token, cx: &mut Cx<'_>) {
         if let Err(error) = self.try_sync(sync, token, cx) {
             cx.reply(token, Err(error));
         }
     }
 
+    /// Validates a SyncGroup request, and responds to it or parks it. The caller sends any error.
     fn try_sync(&mut self, sync: &Sync, token: Token, cx: &mut Cx<'_>) -> Result<()> {
         let id = self.member_of(&sync.membership)?.to_owned();
         self.check_generation(&sync.membership)?;
-        let differs = |said: &Option<String>, is: &str| said.as_deref().is_some_and(|s| s != is);
+        let differs = |requested: &Option<String>, actual: &str| requested.as_deref().is_some_and(|s| s != actual);
         let protocol = self.protocol.clone().unwrap_or_default();
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &protocol) {
             return Err(Error::InconsistentProtocol);
@@ -44,8 +45,9 @@ impl Classic {
         }
     }
 
-    /// The leader has spoken. Whom it does not name gets nothing.
-    fn settle(&mut self, sync: &Sync, cx: &mut Cx<'_>) {
+    /// Stores the leader's assignments, makes the group stable, and responds to the waiting
+    /// members. A member that the leader omits gets an empty assignment.
+    fn settle/*>apply_assignments*/(&mut self, sync: &Sync, cx: &mut Cx<'_>) {
         for member in self.members.values_mut() {
             member.assignment.clear();
         }
@@ -54,10 +56,10 @@ impl Classic {
                 member.assignment = assignment.clone();
             }
         }
-        let late = self.sync_until;
+        let sync_deadline = self.sync_until;
         self.go(State::Stable, cx);
-        // Who has not asked yet still has the time that it was given.
-        self.sync_until = late.filter(|_| self.members.values().any(|member| !member.synced));
+        // The transition clears the deadline, but it still applies to members that have not synced.
+        self.sync_until = sync_deadline.filter(|_| self.members.values().any(|member| !member.synced));
         cx.store(self.record());
         let waiting: Vec<(String, Token)> = self
             .members
@@ -70,7 +72,8 @@ impl Classic {
         }
     }
 
-    fn give(&mut self, id: &str, token: Token, cx: &mut Cx<'_>) {
+    /// Responds to a member's SyncGroup request with its assignment.
+    fn give/*>send_assignment*/(&mut self, id: &str, token: Token, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
