@@ -1,4 +1,4 @@
-//! `corelog config`: what a broker would make of its settings.
+//! `corelog config`: checks and explains a broker's settings without starting the broker.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,32 +12,35 @@ use crate::serve::{refused, variables};
 
 /// Check and explain the settings of a broker, without starting it.
 #[derive(Args)]
-pub(crate) struct Config {
+pub(crate) struct Config/*>ConfigArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog config`.
 #[derive(Subcommand)]
-enum Command {
-    /// Say whether a broker would start on this machine with a file, and which of its settings have no effect. Reads the
-    /// environment and flags too, as serve does.
+enum Command/*>ConfigCommand*/ {
+    /// Check whether a broker would start on this machine with a file, and list the settings that
+    /// have no effect. Reads the environment and flags too, as serve does.
     Check(Check),
     /// List every setting with its value and where that comes from.
     Explain(Explain),
 }
 
+/// The arguments of `corelog config check`.
 #[derive(Args)]
-struct Check {
-    /// In TOML, or a server.properties of Kafka's.
+struct Check/*>CheckArgs*/ {
+    /// The settings file: TOML, or a Kafka server.properties.
     #[arg(env = "CORELOG_CONFIG")]
     file: Option<PathBuf>,
     #[command(flatten)]
     flags: Flags,
 }
 
+/// The arguments of `corelog config explain`.
 #[derive(Args)]
-struct Explain {
-    /// In TOML, or a server.properties of Kafka's.
+struct Explain/*>ExplainArgs*/ {
+    /// The settings file: TOML, or a Kafka server.properties.
     #[arg(env = "CORELOG_CONFIG")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -48,6 +51,7 @@ struct Explain {
 }
 
 impl Config {
+    /// Runs the subcommand. Root runs it as the user who owns the settings file.
     pub(crate) fn run(self) -> ExitCode {
         let (Command::Check(Check { file, .. }) | Command::Explain(Explain { file, .. })) =
             &self.command;
@@ -57,6 +61,7 @@ impl Config {
             .unwrap_or_else(|failure| failure.tell())
     }
 
+    /// Runs the subcommand after the switch to the owner of the settings file.
     fn run_as_owner(self) -> ExitCode {
         run_command(async {
             match self.command {
@@ -68,13 +73,14 @@ impl Config {
 }
 
 impl Check {
+    /// Prints the warnings about the settings, or fails if a broker would not start with them.
     async fn run(self) -> Result<(), Failure> {
         let sources = self.flags.sources(self.file.as_deref(), &variables());
-        let command = match &self.file {
+        let explain_command = match &self.file {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
         };
-        let mut lines = check(sources, &command).await?;
+        let mut lines = check(sources, &explain_command).await?;
         let verdict = if lines.iter().any(|line| line.starts_with("warning:")) {
             "a node starts with these settings, but see the warnings above"
         } else {
@@ -86,6 +92,7 @@ impl Check {
 }
 
 impl Explain {
+    /// Prints each setting with its value and source, then fails if the settings are invalid.
     async fn run(self) -> Result<(), Failure> {
         let mut sources = self.flags.sources(self.file.as_deref(), &variables());
         let rows = explain(&mut sources);
@@ -102,7 +109,7 @@ impl Explain {
             print_json(&json!(rows.collect::<Vec<_>>()))?;
         } else {
             let cells = rows.into_iter().map(|row| {
-                let note = row.idle.map(|why| format!("; without effect: {why}"));
+                let note = row.idle.map(|reason| format!("; without effect: {reason}"));
                 let from = row.from + &note.unwrap_or_default();
                 vec![row.name, row.value.or(row.note).unwrap_or_default(), from]
             });
@@ -111,16 +118,17 @@ impl Explain {
                 &cells.collect::<Vec<_>>(),
             ))?;
         }
-        // What is wrong is told last: the list says where each value stands.
+        // Report errors last, because the list shows where each invalid value comes from.
         check(sources, "").await.map(drop)
     }
 }
 
-/// The lines that a start would print, or why it would be refused. `explain` is the command that tells more.
-async fn check(sources: Sources, explain: &str) -> Result<Vec<String>, Failure> {
-    let (settings, lines) = sources.finish(explain).map_err(|wrong| refused(&wrong))?;
+/// Validates the settings, and returns the notes and warnings that a start would print.
+/// `explain_command` is the command that these lines recommend for details.
+async fn check/*>check_settings*/(sources: Sources, explain_command: &str) -> Result<Vec<String>, Failure> {
+    let (settings, lines) = sources.finish(explain_command).map_err(|errors| refused(&errors))?;
     check_start(&settings)
         .await
-        .map_err(|wrong| refused(&wrong))?;
+        .map_err(|errors| refused(&errors))?;
     Ok(lines)
 }

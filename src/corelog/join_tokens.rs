@@ -1,4 +1,4 @@
-//! `corelog security token`: makes, lists and revokes join tokens.
+//! `corelog security token`: creates, lists and revokes join tokens.
 
 use std::io::{self, Write};
 use std::num::NonZeroU16;
@@ -13,46 +13,50 @@ use serde_json::json;
 
 use crate::security::Node;
 
-/// A token opens the cluster to whoever has it, so it can't be made to last.
-const TOKEN_SECONDS_MAX: i64 = 7 * 24 * 3600;
+/// The longest lifetime of a token. It is limited because any holder of a token can join.
+const TOKEN_SECONDS_MAX/*>TOKEN_LIFETIME_SECONDS_MAX*/: i64 = 7 * 24 * 3600;
 
+/// The arguments of `corelog security token`. Without a subcommand, it creates a token.
 #[derive(Args)]
-pub(crate) struct Tokens {
+pub(crate) struct Tokens/*>TokenArgs*/ {
     #[command(subcommand)]
     command: Option<Command>,
-    /// How long machines may join by it, such as 10m; at most 7d.
+    /// How long machines may join with the token, such as 10m; at most 7d.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = seconds)]
     valid_for: i64,
-    /// How many machines may join by it. Default: any number.
+    /// How many machines may join with the token. Default: any number.
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=i64::from(USES_MAX)))]
     uses: Option<u16>,
     #[command(flatten)]
     node: Node,
 }
 
+/// The subcommands of `corelog security token`.
 #[derive(Subcommand)]
-enum Command {
+enum Command/*>TokenCommand*/ {
     /// List the tokens that have not expired, and how many machines have used each.
     List {
         /// How results are printed.
         #[arg(long, value_enum, default_value = "text")]
         format: Format,
     },
-    /// Let no more machines join by a token. Nodes that have joined stay.
+    /// Stop more machines from joining with a token. Nodes that have joined stay.
     Revoke {
-        /// Its id in the list, or the token itself.
+        /// The token's id in the list, or the token itself.
         #[arg(value_name = "ID|TOKEN")]
         token: String,
     },
 }
 
-fn seconds(text: &str) -> Result<i64, String> {
+/// Parses `--valid-for`: a duration such as `10m`, or a number of seconds.
+fn seconds/*>parse_lifetime_seconds*/(text: &str) -> Result<i64, String> {
     let seconds = Unit::Seconds.convert(text).or_else(|| text.parse().ok());
     let seconds = seconds.filter(|seconds| (1..=TOKEN_SECONDS_MAX).contains(seconds));
     seconds.ok_or_else(|| "give a time from 1s to 7d, such as 10m".to_owned())
 }
 
 impl Tokens {
+    /// Creates, lists or revokes tokens, depending on the subcommand.
     pub(crate) async fn run(self, dir: &Directory, keys: &KeyRing) -> Result<(), Failure> {
         match self.command {
             None => self.create(dir, keys).await,
@@ -65,7 +69,8 @@ impl Tokens {
         }
     }
 
-    /// It succeeds without a node too, because the token may be needed to bring the cluster back.
+    /// Prints a new token, and tries to record it in the cluster. It succeeds even if no node
+    /// responds, because the token may be needed to bring the cluster back.
     async fn create(&self, dir: &Directory, keys: &KeyRing) -> Result<(), Failure> {
         let expires = TimestampMs(now().0 + self.valid_for * 1000);
         let token = keys
@@ -73,35 +78,36 @@ impl Tokens {
             .token(expires, self.uses.and_then(NonZeroU16::new));
         print(&format!("{}\n", token.text().expose_secret()))?;
         if let Some(operator) = self.node.operator(dir, keys)?
-            && let Err(why) = operator.record_token(&token).await
+            && let Err(error) = operator.record_token(&token).await
         {
             let _ = writeln!(
                 io::stderr(),
-                "corelog: the token works, but is not listed yet: {why}"
+                "corelog: the token works, but is not listed yet: {error}"
             );
         }
         Ok(())
     }
 }
 
-async fn list(operator: &Operator, format: Format) -> Result<(), Failure> {
-    let mut all = Vec::from_iter(operator.tokens().await.map_err(Failure::refused)?);
-    all.sort_by_key(|(_, token)| token.expires_ms);
+/// Prints the unexpired tokens, in the order in which they expire.
+async fn list/*>list_tokens*/(operator: &Operator, format: Format) -> Result<(), Failure> {
+    let mut tokens = Vec::from_iter(operator.tokens().await.map_err(Failure::refused)?);
+    tokens.sort_by_key(|(_, token)| token.expires_ms);
     if format == Format::Json {
-        let rows = all.iter().map(|(id, token)| {
+        let rows = tokens.iter().map(|(id, token)| {
             let mut row = json!(token);
             row["id"] = json!(id);
             row
         });
         return print_json(&json!(rows.collect::<Vec<_>>()));
     }
-    let rows = all.into_iter().map(|(id, token)| {
-        let most = token.uses_max.map_or("-".to_owned(), |max| max.to_string());
+    let rows = tokens.into_iter().map(|(id, token)| {
+        let uses_max = token.uses_max.map_or("-".to_owned(), |max| max.to_string());
         vec![
             id,
             token.state,
             token.uses.to_string(),
-            most,
+            uses_max,
             date(TimestampMs(token.expires_ms)),
         ]
     });

@@ -1,6 +1,6 @@
 //! corelog: an event broker for dedicated Linux servers, and its command line.
 
-// They panic where nobody listens any more, and that ends the process.
+// `println!` and `eprintln!` panic on a closed pipe, and a panic ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 use std::process::ExitCode;
@@ -17,13 +17,14 @@ mod serve;
 mod tuning;
 mod tuning_report;
 
-/// Each core frees most of what it allocates itself: one heap per thread, without locks.
+/// The allocator, with one lock-free heap per thread. Most memory is freed by the core that
+/// allocated it.
 #[global_allocator]
 static ALLOCATOR: corelog_rt::Allocator = corelog_rt::Allocator;
 
-/// What is done on the node itself.
+/// The subcommands that run on a node's own machine.
 #[derive(Subcommand)]
-enum OnTheNode {
+enum OnTheNode/*>NodeCommand*/ {
     /// Run a broker.
     Serve(Box<serve::Serve>),
     Config(Box<config::Config>),

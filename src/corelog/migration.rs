@@ -1,8 +1,9 @@
-//! `corelog security migrate`: takes the folder of the settings away from the service's user.
+//! `corelog security migrate`: transfers the settings directory from the service's user to root.
 //!
-//! Earlier packages gave it to that user, because the node renews its certificate there. Root only makes the new folder
-//! and changes the owner of the old one. The user moves the files. The change of the owner comes last, so after a kill
-//! the next run goes on.
+//! Earlier packages gave that directory to the service's user, because the node renews its
+//! certificate there. Root only creates the new directory and changes the owner of the old one. The
+//! files are moved as the service's user. The owner changes last, so the next run resumes an
+//! interrupted migration.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind};
@@ -17,21 +18,29 @@ use corelog_tls::authority::Directory;
 use crate::serve::{refused, variables};
 use crate::tuning::PACKAGE_FOLDER;
 
+/// The mode bits that let other users list and enter a directory.
+const OTHERS_READ_EXECUTE: u32 = 0o005;
+/// The mode bits that let the group list and enter a directory.
+const GROUP_READ_EXECUTE: u32 = 0o050;
+
+/// The arguments of `corelog security migrate`.
 #[derive(Args)]
-pub(crate) struct Migrate {
-    /// The new folder of the node's files.
+pub(crate) struct Migrate/*>MigrateArgs*/ {
+    /// The new directory for the node's files.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/corelog-security")]
     to: PathBuf,
 }
 
 impl Migrate {
+    /// Moves the node's files out of `dir`, and makes root its owner. Does nothing if root already
+    /// owns it, or if the upgrade is not finalized.
     pub(crate) fn run(self, dir: &Directory) -> Result<(), Failure> {
-        let failed =
-            |path: &Path, e: io::Error| Failure::refused(format!("{}: {e}", path.display()));
+        let io_failure =
+            |path: &Path, error: io::Error| Failure::refused(format!("{}: {error}", path.display()));
         let from = dir.path();
         let to = std::path::absolute(self.to).map_err(Failure::usage)?;
-        let (folder, found) = open_folder(from).map_err(|e| failed(from, e))?;
-        if found.uid() == 0 {
+        let (handle, metadata) = open_folder(from).map_err(|error| io_failure(from, error))?;
+        if metadata.uid() == 0 {
             return Ok(());
         }
         let owner = Owner::of_directory(dir);
@@ -41,21 +50,23 @@ impl Migrate {
                 "{shown} stays the service's until `corelog cluster upgrade finalize`.\n"
             ));
         }
-        if found.mode() & 0o005 != 0o005 && (found.gid() == 0 || found.mode() & 0o050 != 0o050) {
+        let permits = |bits: u32| metadata.mode() & bits == bits;
+        if !permits(OTHERS_READ_EXECUTE) && (metadata.gid() == 0 || !permits(GROUP_READ_EXECUTE)) {
             return Err(Failure::refused(format!(
                 "the service could not read {shown} if root owned it: chmod 755 {shown}"
             )));
         }
-        let mode = Permissions::from_mode(found.mode() & 0o755);
-        make_folder(&to, &found, mode.clone()).map_err(|e| failed(&to, e))?;
+        // Only the owner keeps write permission.
+        let mode = Permissions::from_mode(metadata.mode() & 0o755);
+        make_folder(&to, &metadata, mode.clone()).map_err(|error| io_failure(&to, error))?;
         owner.act(|| dir.move_files(&to).map_err(Failure::refused))?;
-        let taken = folder
+        let chowned = handle
             .set_permissions(mode.clone())
-            .and_then(|()| fchown(&folder, Some(0), None));
-        // Again, because the user could change the mode until now.
-        taken
-            .and_then(|()| folder.set_permissions(mode))
-            .map_err(|e| failed(from, e))?;
+            .and_then(|()| fchown(&handle, Some(0), None));
+        // Set the mode again, because the user could change it until the owner changed.
+        chowned
+            .and_then(|()| handle.set_permissions(mode))
+            .map_err(|error| io_failure(from, error))?;
         print(&format!(
             "{shown} belongs to root now, and the node's files are in {}.\n",
             to.display()
@@ -63,23 +74,25 @@ impl Migrate {
     }
 }
 
-fn level(config: &Path) -> Result<u16, Failure> {
+/// Returns the feature level stored in the data directory that the file `config` names.
+fn level/*>read_feature_level*/(config: &Path) -> Result<u16, Failure> {
     let mut sources = Sources::default();
     sources.file(config);
     sources.variables(variables().into_iter());
-    let settings = sources.unchecked().map_err(|wrong| refused(&wrong))?;
+    let settings = sources.unchecked().map_err(|errors| refused(&errors))?;
     stored_level(&settings, Path::new(PACKAGE_FOLDER)).map_err(Failure::refused)
 }
 
-/// Refuses a link, also one that is put there between the look and the opening.
-fn open_folder(path: &Path) -> io::Result<(File, Metadata)> {
-    // Without a slash at its end, which would follow a link.
+/// Opens a directory, and returns it with its metadata. Rejects a symbolic link, even one that
+/// appears between the check and the open.
+fn open_folder/*>open_dir_no_follow*/(path: &Path) -> io::Result<(File, Metadata)> {
+    // `components` strips a trailing slash, with which the kernel would follow a link.
     let named = path.components().as_path().symlink_metadata()?;
     if named.is_dir() {
-        let folder = File::open(path)?;
-        let opened = folder.metadata()?;
+        let handle = File::open(path)?;
+        let opened = handle.metadata()?;
         if (opened.dev(), opened.ino()) == (named.dev(), named.ino()) {
-            return Ok((folder, opened));
+            return Ok((handle, opened));
         }
     }
     Err(io::Error::other(
@@ -87,17 +100,19 @@ fn open_folder(path: &Path) -> io::Result<(File, Metadata)> {
     ))
 }
 
-/// Makes a folder for the owner of `like`, or takes an empty one.
-fn make_folder(path: &Path, like: &Metadata, mode: Permissions) -> io::Result<()> {
+/// Creates a directory with the owner and group of `template`. An existing directory is reused if
+/// it is empty or already has that owner.
+fn make_folder/*>create_dir_like*/(path: &Path, template: &Metadata, mode: Permissions) -> io::Result<()> {
     match fs::create_dir(path) {
-        Err(e) if e.kind() != ErrorKind::AlreadyExists => return Err(e),
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let (folder, found) = open_folder(path)?;
-    if found.uid() != like.uid() && path.read_dir()?.next().is_some() {
+    let (handle, metadata) = open_folder(path)?;
+    if metadata.uid() != template.uid() && path.read_dir()?.next().is_some() {
         return Err(io::Error::other("it holds another user's files"));
     }
-    fchown(&folder, Some(like.uid()), Some(like.gid()))?;
-    folder.set_permissions(mode)?;
+    fchown(&handle, Some(template.uid()), Some(template.gid()))?;
+    handle.set_permissions(mode)?;
+    // Flush the parent, so that the new directory survives a power loss.
     File::open(path.join(".."))?.sync_all()
 }

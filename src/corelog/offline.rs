@@ -1,4 +1,4 @@
-//! `corelog log`: a stopped node's files.
+//! `corelog log`: inspects and recovers the data directory of a stopped node.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,15 +10,16 @@ use corelog_log::{Finding, Salvaged};
 use corelog_node::{Remains, log_tools};
 use serde_json::json;
 
-/// Look into the data directory of a stopped node.
+/// Inspect or recover the data directory of a stopped node.
 #[derive(Args)]
-pub(crate) struct Log {
+pub(crate) struct Log/*>LogArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog log`.
 #[derive(Subcommand)]
-enum Command {
+enum Command/*>LogCommand*/ {
     /// Check every journal, map and segment, and name each corrupt range. Changes nothing; exit
     /// code 1 if there is one.
     Verify(Verify),
@@ -26,19 +27,21 @@ enum Command {
     Dump(Dump),
     /// Copy every intact batch to plain Kafka segments, and name the offsets that are lost.
     Salvage(Salvage),
-    /// Let one node go on alone, once the controller quorum of its cluster is gone for good. Without --lost, only list what it
-    /// has. Changes nothing then.
+    /// Let one node continue alone after its cluster has lost the controller quorum permanently.
+    /// Without --lost, only list what the node has, and change nothing.
     Recover(Recover),
-    /// Let this directory take its place in the cluster again at its next start, after the node has run on another one,
-    /// such as an empty mount point. Its replicas keep their records, and count as having lost their state.
+    /// Let this directory rejoin the cluster at its next start, after the node has run on another
+    /// directory, such as an empty mount point. Its replicas keep their records, and count as
+    /// having lost their state.
     Reclaim(Reclaim),
-    /// Tell a node that another cluster, which lists the node's name, was given up. That cluster never stops its writes
-    /// again. The node may be running.
+    /// Mark another cluster, which lists this node's name, as abandoned. That cluster never stops
+    /// the node's writes again. The node may be running.
     Dismiss(Dismiss),
 }
 
+/// The arguments of `corelog log verify`.
 #[derive(Args)]
-struct Verify {
+struct Verify/*>VerifyArgs*/ {
     /// The data directory.
     dir: PathBuf,
     /// How results are printed.
@@ -46,28 +49,32 @@ struct Verify {
     format: Format,
 }
 
+/// The arguments of `corelog log dump`.
 #[derive(Args)]
-struct Dump {
+struct Dump/*>DumpArgs*/ {
     /// The data directory.
     dir: PathBuf,
 }
 
+/// The arguments of `corelog log salvage`.
 #[derive(Args)]
-struct Salvage {
-    /// The data directory. Only read.
+struct Salvage/*>SalvageArgs*/ {
+    /// The data directory. It is not changed.
     dir: PathBuf,
-    /// A folder for the salvaged segments: OUT/TOPIC_ID-PARTITION/BASE_OFFSET.log. Must not exist.
+    /// A directory for the salvaged segments: OUT/TOPIC_ID-PARTITION/BASE_OFFSET.log. Must not
+    /// exist.
     out: PathBuf,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
 
+/// The arguments of `corelog log recover`.
 #[derive(Args)]
-struct Recover {
+struct Recover/*>RecoverArgs*/ {
     /// The data directory.
     dir: PathBuf,
-    /// All other nodes of the cluster, by their ids. What only they have is lost.
+    /// The ids of all other nodes of the cluster. Records that only they have are lost.
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
     lost: Option<Vec<i32>>,
     /// How results are printed.
@@ -75,14 +82,16 @@ struct Recover {
     format: Format,
 }
 
+/// The arguments of `corelog log reclaim`.
 #[derive(Args)]
-struct Reclaim {
+struct Reclaim/*>ReclaimArgs*/ {
     /// The data directory.
     dir: PathBuf,
 }
 
+/// The arguments of `corelog log dismiss`.
 #[derive(Args)]
-struct Dismiss {
+struct Dismiss/*>DismissArgs*/ {
     /// The data directory.
     dir: PathBuf,
     /// The id of the other cluster, as 'corelog cluster health' names it.
@@ -91,6 +100,7 @@ struct Dismiss {
 }
 
 impl Log {
+    /// Runs the subcommand, and returns the exit code of the process.
     pub(crate) fn run(self) -> ExitCode {
         run_command(async {
             match self.command {
@@ -105,11 +115,12 @@ impl Log {
     }
 }
 
-/// A running node's files change under the reader's hands.
+/// Fails unless `dir` is a data directory that no node has locked. A running node would change the
+/// files while they are read.
 fn check_stopped(dir: &Path) -> Result<(), Failure> {
     if !dir.join("journal").is_dir() {
         return Err(Failure::usage(format!(
-            "{} is no data directory: it has no folder 'journal'",
+            "{} is not a data directory: it has no subdirectory 'journal'",
             dir.display()
         )));
     }
@@ -125,6 +136,7 @@ fn check_stopped(dir: &Path) -> Result<(), Failure> {
 }
 
 impl Verify {
+    /// Prints each corrupt range, and fails if there is one.
     fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
         let findings = log_tools::verify(&self.dir).map_err(Failure::refused)?;
@@ -147,22 +159,23 @@ impl Verify {
 }
 
 impl Salvage {
+    /// Copies the intact batches to the output directory, and prints a summary per partition.
     fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
         if self.out.exists() {
             return Err(Failure::usage(format!(
-                "{} exists: name a folder that does not",
+                "{} exists: name a directory that does not exist yet",
                 self.out.display()
             )));
         }
-        let saved = log_tools::salvage(&self.dir, &self.out).map_err(Failure::refused)?;
+        let salvaged = log_tools::salvage(&self.dir, &self.out).map_err(Failure::refused)?;
         match self.format {
             Format::Json => {
-                let values: Vec<_> = saved.iter().map(salvaged_json).collect();
+                let values: Vec<_> = salvaged.iter().map(salvaged_json).collect();
                 print_json(&json!(values))
             }
             Format::Text => {
-                let lines: Vec<String> = saved.iter().map(salvaged_line).collect();
+                let lines: Vec<String> = salvaged.iter().map(salvaged_line).collect();
                 print(&(lines.join("\n") + "\n"))
             }
         }
@@ -170,18 +183,20 @@ impl Salvage {
 }
 
 impl Recover {
+    /// Prints the node's replicas. With `--lost`, also makes the node a cluster of its own.
     fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
-        let remains = log_tools::recover(&self.dir, self.lost);
-        let remains = remains.map_err(Failure::refused)?;
+        let report = log_tools::recover(&self.dir, self.lost);
+        let report = report.map_err(Failure::refused)?;
         match self.format {
-            Format::Json => print_json(&remains_json(&remains)),
-            Format::Text => print(&remains_text(&remains)),
+            Format::Json => print_json(&remains_json(&report)),
+            Format::Text => print(&remains_text(&report)),
         }
     }
 }
 
 impl Reclaim {
+    /// Marks the data directory to rejoin its cluster at the next start.
     fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
         let (node, cluster) = log_tools::reclaim(&self.dir).map_err(Failure::refused)?;
@@ -193,6 +208,7 @@ impl Reclaim {
 }
 
 impl Dismiss {
+    /// Records in the data directory that the other cluster is abandoned.
     fn run(self) -> Result<(), Failure> {
         log_tools::dismiss(&self.dir, self.cluster.clone()).map_err(Failure::refused)?;
         print(&format!(
@@ -202,27 +218,28 @@ impl Dismiss {
     }
 }
 
-fn remains_text(remains: &Remains) -> String {
-    let node = remains.node;
-    let named = |(id, name): &(_, String)| format!("{id} ({name})");
-    let others: Vec<String> = remains.others.iter().map(named).collect();
+/// Formats the output of `log recover`: one line per partition, then the next step.
+fn remains_text/*>recovery_text*/(report: &Remains) -> String {
+    let node = report.node;
+    let describe = |(id, name): &(_, String)| format!("{id} ({name})");
+    let others: Vec<String> = report.others.iter().map(describe).collect();
     let mut text = format!(
         "node {node} of cluster {}; the others are {}\n",
-        remains.cluster,
+        report.cluster,
         if others.is_empty() {
             "not known to this backup".into()
         } else {
             others.join(", ")
         }
     );
-    for left in &remains.partitions {
-        let others: Vec<String> = left.others.iter().map(ToString::to_string).collect();
-        text += &format!("{}:{}  ", left.topic, left.partition);
-        text += &match &left.offsets {
+    for partition in &report.partitions {
+        let others: Vec<String> = partition.others.iter().map(ToString::to_string).collect();
+        text += &format!("{}:{}  ", partition.topic, partition.partition);
+        text += &match &partition.offsets {
             Some(offsets) => format!("offsets {} to {} are here", offsets.start, offsets.end),
             None => "NO REPLICA IS HERE".to_owned(),
         };
-        text += match (left.is_corrupt, &left.offsets) {
+        text += match (partition.is_corrupt, &partition.offsets) {
             (false, _) => "",
             (true, Some(_)) => ", SOME ARE CORRUPT",
             (true, None) => ", IT MAY BE LOST WITH A CORRUPT JOURNAL",
@@ -232,7 +249,7 @@ fn remains_text(remains: &Remains) -> String {
         }
         text += "\n";
     }
-    text + &match &remains.alone {
+    text + &match &report.alone {
         Some(cluster) => format!(
             "node {node} has these records alone now, as cluster {cluster}. Start it as always, and let new machines \
              join it\n"
@@ -240,67 +257,72 @@ fn remains_text(remains: &Remains) -> String {
         None => format!(
             "Nothing was changed. If the other nodes are gone for good, --lost {} lets this one go on alone. What only \
              they have is lost then, also records that were acknowledged\n",
-            ids(remains).join(",")
+            ids(report).join(",")
         ),
     }
 }
 
-fn ids(remains: &Remains) -> Vec<String> {
-    if remains.others.is_empty() {
+/// Returns the ids to suggest for `--lost`, or a placeholder if the other nodes are unknown.
+fn ids/*>other_node_ids*/(report: &Remains) -> Vec<String> {
+    if report.others.is_empty() {
         return vec!["IDS_OF_THE_OTHER_NODES".into()];
     }
-    let others = remains.others.iter();
+    let others = report.others.iter();
     others.map(|(id, _)| id.to_string()).collect()
 }
 
-fn remains_json(remains: &Remains) -> serde_json::Value {
-    let others = remains.others.iter();
-    let partitions = remains.partitions.iter().map(|left| {
+/// Formats the output of `log recover` as JSON.
+fn remains_json/*>recovery_json*/(report: &Remains) -> serde_json::Value {
+    let others = report.others.iter();
+    let partitions = report.partitions.iter().map(|partition| {
         json!({
-            "topic": left.topic,
-            "partition": left.partition.0,
-            "offsets": left.offsets.as_ref().map(|o| [o.start.0, o.end.0]),
-            "damaged": left.is_corrupt,
-            "others": left.others.iter().map(|node| node.0).collect::<Vec<_>>(),
+            "topic": partition.topic,
+            "partition": partition.partition.0,
+            "offsets": partition.offsets.as_ref().map(|range| [range.start.0, range.end.0]),
+            "damaged": partition.is_corrupt,
+            "others": partition.others.iter().map(|node| node.0).collect::<Vec<_>>(),
         })
     });
     json!({
-        "node": remains.node.0,
-        "cluster": remains.cluster,
+        "node": report.node.0,
+        "cluster": report.cluster,
         "others": others.map(|(id, name)| json!({ "node": id.0, "name": name })).collect::<Vec<_>>(),
         "partitions": partitions.collect::<Vec<_>>(),
-        "recovered_as": remains.alone,
+        "recovered_as": report.alone,
     })
 }
 
-fn salvaged_line(saved: &Salvaged) -> String {
+/// Formats what was salvaged of one partition, and which offsets are lost.
+fn salvaged_line(salvaged: &Salvaged) -> String {
     let mut line = format!(
         "{}: {} batches, {} bytes, offsets {}..{}",
-        saved.name, saved.batches, saved.bytes, saved.offsets.start, saved.offsets.end
+        salvaged.name, salvaged.batches, salvaged.bytes, salvaged.offsets.start, salvaged.offsets.end
     );
-    for lost in &saved.lost {
+    for lost in &salvaged.lost {
         line += &format!(", lost {}..{}", lost.start, lost.end);
     }
-    if saved.may_lack_end {
+    if salvaged.may_lack_end {
         line += ", later offsets may be lost with the journal";
     }
     line
 }
 
-fn salvaged_json(saved: &Salvaged) -> serde_json::Value {
-    let lost = saved.lost.iter().map(|r| json!([r.start.0, r.end.0]));
+/// Formats what was salvaged of one partition as JSON.
+fn salvaged_json(salvaged: &Salvaged) -> serde_json::Value {
+    let lost = salvaged.lost.iter().map(|range| json!([range.start.0, range.end.0]));
     json!({
-        "topic_id": saved.topic.to_string(),
-        "partition": saved.partition.0,
-        "batches": saved.batches,
-        "bytes": saved.bytes,
-        "offsets": [saved.offsets.start.0, saved.offsets.end.0],
+        "topic_id": salvaged.topic.to_string(),
+        "partition": salvaged.partition.0,
+        "batches": salvaged.batches,
+        "bytes": salvaged.bytes,
+        "offsets": [salvaged.offsets.start.0, salvaged.offsets.end.0],
         "lost": lost.collect::<Vec<_>>(),
-        "may_lack_end": saved.may_lack_end,
-        "files": saved.files,
+        "may_lack_end": salvaged.may_lack_end,
+        "files": salvaged.files,
     })
 }
 
+/// Formats a corrupt range as one line: file, bytes, offsets and description.
 fn finding_line(finding: &Finding) -> String {
     let mut line = finding.path.display().to_string();
     if !finding.bytes.is_empty() {
@@ -312,20 +334,22 @@ fn finding_line(finding: &Finding) -> String {
     line + ": " + &finding.what
 }
 
+/// Formats a corrupt range as JSON.
 fn finding_json(finding: &Finding) -> serde_json::Value {
     json!({
         "path": finding.path.display().to_string(),
         "bytes": [finding.bytes.start, finding.bytes.end],
-        "group": finding.group.map(|g| g.0),
-        "offsets": finding.offsets.as_ref().map(|o| [o.start.0, o.end.0]),
+        "group": finding.group.map(|group| group.0),
+        "offsets": finding.offsets.as_ref().map(|range| [range.start.0, range.end.0]),
         "what": finding.what,
     })
 }
 
 impl Dump {
+    /// Prints one line per journal frame and per segment.
     fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
         let lines = log_tools::dump(&self.dir).map_err(Failure::refused)?;
-        print(&lines.iter().map(|l| format!("{l}\n")).collect::<String>())
+        print(&lines.iter().map(|line| format!("{line}\n")).collect::<String>())
     }
 }

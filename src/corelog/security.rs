@@ -1,4 +1,4 @@
-//! `corelog security`: the cluster's authority, and TLS between nodes.
+//! `corelog security`: manages the cluster's certificate authority, and TLS between nodes.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ use crate::migration::Migrate;
 /// Secure a cluster: its certificate authority, join tokens, and TLS between nodes. Run these on a node's machine, as
 /// the user of the node or as root.
 #[derive(Args)]
-pub(crate) struct Security {
+pub(crate) struct Security/*>SecurityArgs*/ {
     /// The node's security directory. Default: /etc/corelog; or corelog-data/security, if that has an authority.
     #[arg(long, global = true, value_name = "DIR", env = Directory::VARIABLE, alias = "security-dir")]
     dir: Option<OsString>,
@@ -29,12 +29,14 @@ pub(crate) struct Security {
     command: Command,
 }
 
+/// The subcommands of `corelog security`.
 #[derive(Subcommand)]
-enum Command {
-    /// Make the cluster's authority, this node's certificate, and the first administrator. Run it on one machine only.
-    /// Never overwrites.
+enum Command/*>SecurityCommand*/ {
+    /// Create the cluster's authority, this node's certificate, and the first administrator. Run it
+    /// on one machine only. Never overwrites.
     Init,
-    /// Print one line that lets machines join, by `corelog serve --token`. Keep it as secret as the authority's key.
+    /// Print a token with which machines can join: `corelog serve --token`. Keep it as secret as
+    /// the authority's key.
     Token(Tokens),
     /// Replace the authority while the cluster runs: add, reissue, drop. Repeat a step after an interruption.
     Authority {
@@ -57,29 +59,33 @@ enum Command {
     /// Turn on TLS between the nodes of a running cluster, once each has its certificate. Repeat it after an
     /// interruption.
     Enable(Node),
-    /// Move the node's files out of the folder of its settings, and give that folder to root. The service runs this
-    /// before each start. It does nothing until the upgrade is finalized.
+    /// Move the node's files out of the settings directory, and give that directory to root. The
+    /// service runs this before each start. It does nothing until the upgrade is finalized.
     Migrate(Migrate),
 }
 
+/// The subcommands of `corelog security authority`.
 #[derive(Subcommand)]
-enum Step {
-    /// Make a new authority, which all nodes trust beside the old one. Then give authority.pem to all clients.
+enum Step/*>AuthorityCommand*/ {
+    /// Create a new authority, which all nodes trust beside the old one. Then give authority.pem to
+    /// all clients.
     Add,
-    /// Give all nodes certificates of the new authority. Earlier join tokens end.
+    /// Give all nodes certificates from the new authority. Earlier join tokens stop working.
     Reissue,
     /// Stop trusting the old authority.
     Drop,
 }
 
+/// The `--node` flag, which selects the node that a command connects to.
 #[derive(Args)]
-pub(crate) struct Node {
-    /// A node's address for peers. Default: that of this machine's node.
+pub(crate) struct Node/*>TargetNodeArgs*/ {
+    /// A node's peer address. Default: the address of this machine's node.
     #[arg(long, global = true, value_name = "HOST:PORT")]
     node: Option<PeerName>,
 }
 
 impl Security {
+    /// Finds the security directory, and runs the subcommand as the owner of that directory.
     pub(crate) fn run(self) -> ExitCode {
         let is_init = matches!(self.command, Command::Init);
         let named = self.dir.clone().filter(|dir| !dir.is_empty());
@@ -88,6 +94,7 @@ impl Security {
             .or_else(|| Directory::of_this_machine().filter(|_| !is_init));
         let dir = dir.unwrap_or_else(|| Directory::at(Directory::DEFAULT));
         let owner = match self.command {
+            // The migration needs root, and switches to the owner itself.
             Command::Migrate(_) => Owner::default(),
             _ => Owner::of_directory(&dir),
         };
@@ -96,6 +103,7 @@ impl Security {
             .unwrap_or_else(|failure| failure.tell())
     }
 
+    /// Runs the subcommand on the security directory `dir`.
     fn run_in(self, dir: Directory) -> ExitCode {
         run_command(async {
             if dir.path().as_os_str() == Directory::OFF {
@@ -123,19 +131,21 @@ impl Security {
 }
 
 impl Node {
-    /// None if no node is named, and none has listened for peers with this directory.
-    pub(crate) fn operator(
+    /// Returns a client for the selected node. `None` if `--node` is absent and no node has
+    /// listened for peers with this directory.
+    pub(crate) fn operator/*>client*/(
         &self,
         dir: &Directory,
         authority: &KeyRing,
     ) -> Result<Option<Operator>, Failure> {
         let name = self.node.as_ref().map(ToString::to_string);
         let name = name.or_else(|| dir.address().peers);
-        let operator = name.map(|name| Operator::new(authority, name));
-        operator.transpose().map_err(Failure::refused)
+        let client = name.map(|name| Operator::new(authority, name));
+        client.transpose().map_err(Failure::refused)
     }
 
-    pub(crate) fn needed(&self, dir: &Directory, authority: &KeyRing) -> Result<Operator, Failure> {
+    /// Returns a client for the selected node, or a usage error if no node is known.
+    pub(crate) fn needed/*>require_client*/(&self, dir: &Directory, authority: &KeyRing) -> Result<Operator, Failure> {
         self.operator(dir, authority)?.ok_or_else(|| {
             Failure::usage(format!(
                 "no node has listened for peers with {} yet: restart this machine's node with that directory, or name \
@@ -146,14 +156,15 @@ impl Node {
     }
 }
 
-/// Without a node, only the directory changes.
-async fn rotate(
+/// Runs one step of replacing the authority, and prints what to do next. If `node` is `None`, only
+/// the directory changes.
+async fn rotate/*>rotate_authority*/(
     dir: &Directory,
     keys: &KeyRing,
     step: Step,
     node: Option<&Node>,
 ) -> Result<(), Failure> {
-    let (rotation, done) = match step {
+    let (rotation, message) = match step {
         Step::Add => (
             Rotation::Add,
             "Both authorities are trusted. Give authority.pem to all clients, then run `corelog security authority reissue`.",
@@ -167,7 +178,7 @@ async fn rotate(
             "Only one authority is trusted. Give authority.pem to all clients that still trust an earlier one.",
         ),
     };
-    let (rotated, first) = match node {
+    let (rotated, prefix) = match node {
         Some(node) => (
             rotation.in_cluster(&node.needed(dir, keys)?, keys).await,
             "",
@@ -178,10 +189,11 @@ async fn rotate(
         ),
     };
     rotated.map_err(Failure::refused)?;
-    print(&format!("{first}{done}\n"))
+    print(&format!("{prefix}{message}\n"))
 }
 
-/// Empty unless the authority is being replaced.
+/// Formats the status line of the added or outgoing authority. Empty unless the authority is being
+/// replaced.
 fn rotation_text(authorities: Authorities) -> String {
     match (authorities.next, authorities.previous) {
         (Some(next), _) => format!("added        {next}\n"),
@@ -190,6 +202,7 @@ fn rotation_text(authorities: Authorities) -> String {
     }
 }
 
+/// Runs `corelog security init`, and prints the created files and the next steps.
 fn run_init(dir: &Directory) -> Result<(), Failure> {
     init(dir).map_err(Failure::refused)?;
     let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_owned());
@@ -223,24 +236,26 @@ fn run_init(dir: &Directory) -> Result<(), Failure> {
     ))
 }
 
-async fn status(
+/// Prints the authority, the local certificate and each node's TLS stage. Fails afterwards if a
+/// node has not responded.
+async fn status/*>print_status*/(
     dir: &Directory,
     authority: &KeyRing,
     node: &Node,
     format: Format,
 ) -> Result<(), Failure> {
     let surveyed = match node.operator(dir, authority)? {
-        Some(operator) => operator.survey().await,
+        Some(client) => client.survey().await,
         None => Ok(Vec::new()),
     };
     let reports = surveyed.as_deref().unwrap_or_default();
     let anchor = authority.signer().anchor();
-    let own = dir.node_key().map(|key| key.certificate().not_after);
+    let local_expiry = dir.node_key().map(|key| key.certificate().not_after);
     if format == Format::Json {
         print_json(&json!({
             "dir": dir.path().to_string_lossy(),
             "authority": {"fingerprint": anchor.fingerprint().to_string(), "expires_ms": anchor.not_after().0},
-            "certificate_expires_ms": own.map(|at| at.0),
+            "certificate_expires_ms": local_expiry.map(|expiry| expiry.0),
             "nodes": reports.iter().map(report_json).collect::<Vec<_>>(),
         }))?;
     } else {
@@ -250,28 +265,29 @@ async fn status(
             date(anchor.not_after()),
             anchor.fingerprint(),
             rotation_text(Authorities::of(authority)),
-            own.map_or("none yet".to_owned(), |at| format!("expires {}", date(at))),
+            local_expiry.map_or("none yet".to_owned(), |expiry| format!("expires {}", date(expiry))),
             surveyed.as_deref().map(nodes_text).unwrap_or_default(),
         ))?;
     }
-    let silent = reports.iter().filter_map(|report| {
-        let why = report.status.as_ref().err()?;
-        Some(format!("node {} at {}: {why}", report.node, report.name))
+    let node_errors = reports.iter().filter_map(|report| {
+        let error = report.status.as_ref().err()?;
+        Some(format!("node {} at {}: {error}", report.node, report.name))
     });
-    let silent: Vec<String> = silent.collect();
+    let node_errors: Vec<String> = node_errors.collect();
     match surveyed {
-        Err(why) => Err(Failure {
+        Err(error) => Err(Failure {
             code: EXIT_UNREACHABLE,
-            ..Failure::refused(why)
+            ..Failure::refused(error)
         }),
-        Ok(_) if silent.is_empty() => Ok(()),
+        Ok(_) if node_errors.is_empty() => Ok(()),
         Ok(_) => Err(Failure {
             code: EXIT_PARTIAL,
-            ..Failure::refused(silent.join("\ncorelog: "))
+            ..Failure::refused(node_errors.join("\ncorelog: "))
         }),
     }
 }
 
+/// Formats one node's security status as JSON.
 fn report_json(report: &NodeReport) -> Value {
     let status = report.status.as_ref().ok();
     json!({
@@ -285,7 +301,8 @@ fn report_json(report: &NodeReport) -> Value {
     })
 }
 
-fn nodes_text(reports: &[NodeReport]) -> String {
+/// Formats each node's TLS stage and certificate expiry, with a hint if TLS is not required yet.
+fn nodes_text/*>nodes_table*/(reports: &[NodeReport]) -> String {
     if reports.is_empty() {
         return "No node has listened for peers with this directory yet.\n".to_owned();
     }
@@ -306,17 +323,18 @@ fn nodes_text(reports: &[NodeReport]) -> String {
     };
     let rows: Vec<_> = reports.iter().map(row).collect();
     let mut statuses = reports.iter().flat_map(|report| &report.status);
-    let next = if statuses.any(|status| status.stage < Stage::Require) {
+    let hint = if statuses.any(|status| status.stage < Stage::Require) {
         "Nodes don't require TLS of each other yet: run `corelog security enable`.\n"
     } else {
         ""
     };
-    table(&["NODE", "ADDRESS", "STAGE", "CERTIFICATE-EXPIRES"], &rows) + next
+    table(&["NODE", "ADDRESS", "STAGE", "CERTIFICATE-EXPIRES"], &rows) + hint
 }
 
-async fn enable(dir: &Directory, authority: &KeyRing, node: &Node) -> Result<(), Failure> {
-    let operator = node.needed(dir, authority)?;
-    let done = |step| {
+/// Turns on TLS between the nodes, and prints each completed step.
+async fn enable/*>enable_peer_tls*/(dir: &Directory, authority: &KeyRing, node: &Node) -> Result<(), Failure> {
+    let client = node.needed(dir, authority)?;
+    let on_progress = |step| {
         let line = match step {
             Enabled::AnonymousAllowed => {
                 "ACLs allow User:ANONYMOUS everything, so clients without a login go on. Delete them once all \
@@ -332,8 +350,8 @@ async fn enable(dir: &Directory, authority: &KeyRing, node: &Node) -> Result<(),
                  the next steps.\n"
             }
         };
-        // The steps go on if nobody is left to read of them.
+        // The rollout continues even if stdout is closed.
         drop(print(line));
     };
-    operator.enable(done).await.map_err(Failure::refused)
+    client.enable(on_progress).await.map_err(Failure::refused)
 }

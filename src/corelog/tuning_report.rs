@@ -1,32 +1,36 @@
-//! What `corelog tune` prints, as text and as JSON, and how it ends.
+//! The output of `corelog tune` as text and as JSON, and its exit codes.
 
 use corelog_cli::{EXIT_PARTIAL, Failure, Latency, counted, table};
 use corelog_tune::{Applied, Broker, Effect, Error, Finding, Outcome, Survey, Undone, Verdict};
 use serde_json::{Value, json};
 
-/// It repeats `apply` at each boot.
-pub(crate) const UNIT: &str = "corelog-tune.service";
-const HEAD: [&str; 4] = ["SETTING", "NOW", "PROPOSED", "WHY"];
+/// The systemd unit that repeats `apply` at each boot.
+pub(crate) const UNIT/*>TUNE_UNIT*/: &str = "corelog-tune.service";
+/// The column headers of the table that `check` prints.
+const HEAD/*>FINDING_COLUMNS*/: [&str; 4] = ["SETTING", "NOW", "PROPOSED", "WHY"];
 
-pub(crate) fn deviations(findings: &[Finding]) -> String {
-    let deviating = findings.iter().filter(|one| one.verdict.deviates());
+/// Formats a table of the settings that deviate, followed by the manual steps.
+pub(crate) fn deviations/*>deviations_text*/(findings: &[Finding]) -> String {
+    let deviating = findings.iter().filter(|finding| finding.verdict.deviates());
     match deviating.map(cells).collect::<Vec<_>>() {
         rows if rows.is_empty() => "nothing deviates\n".to_owned(),
         rows => table(&HEAD, &rows) + &by_hand(findings),
     }
 }
 
-pub(crate) fn all_settings(findings: &[Finding]) -> String {
-    let row = |one: &Finding| {
-        let more = vec![one.verdict.word().to_owned(), one.setting.id.clone()];
-        [cells(one), more].concat()
+/// Formats a table of all settings with status and id, followed by the manual steps.
+pub(crate) fn all_settings/*>all_settings_text*/(findings: &[Finding]) -> String {
+    let row = |finding: &Finding| {
+        let more = vec![finding.verdict.word().to_owned(), finding.setting.id.clone()];
+        [cells(finding), more].concat()
     };
     let rows: Vec<_> = findings.iter().map(row).collect();
     table(&[&HEAD[..], &["STATUS", "ID"]].concat(), &rows) + &by_hand(findings)
 }
 
-/// Which disks were looked at: a wrong data directory would otherwise go unnoticed.
-pub(crate) fn place(broker: &Broker, survey: &Survey) -> String {
+/// Names the data directory and the inspected disks. A wrong data directory would otherwise go
+/// unnoticed.
+pub(crate) fn place/*>data_location_text*/(broker: &Broker, survey: &Survey) -> String {
     let disks = if survey.disks.is_empty() {
         "no disk that this host shows".to_owned()
     } else {
@@ -38,10 +42,11 @@ pub(crate) fn place(broker: &Broker, survey: &Survey) -> String {
     )
 }
 
-pub(crate) fn explanations(findings: &[Finding]) -> String {
-    let explain = |one: &Finding| {
-        let setting = one.setting;
-        let status = match &one.verdict {
+/// Formats one paragraph per setting for `tune explain`.
+pub(crate) fn explanations/*>explanations_text*/(findings: &[Finding]) -> String {
+    let explain = |finding: &Finding| {
+        let setting = finding.setting;
+        let status = match &finding.verdict {
             Verdict::Good => "ok".to_owned(),
             Verdict::Change(_) => format!("deviates: corelog tune apply {}", setting.id),
             Verdict::Manual(how) => format!("deviates, and apply can't change it: {how}"),
@@ -55,20 +60,21 @@ pub(crate) fn explanations(findings: &[Finding]) -> String {
         };
         let lines = [
             ("id", setting.id.as_str()),
-            ("now", cell(one.now.as_deref())),
-            ("proposed", cell(one.proposal())),
+            ("now", cell(finding.now.as_deref())),
+            ("proposed", cell(finding.proposal())),
             ("status", &status),
             ("why", &setting.detail),
             ("risk", &setting.risk),
             ("reboot", &reboot),
         ];
         let lines = lines.map(|(name, value)| format!("  {name:9} {value}\n"));
-        format!("{}\n{}", one.name, lines.concat())
+        format!("{}\n{}", finding.name, lines.concat())
     };
     findings.iter().map(explain).collect::<Vec<_>>().join("\n")
 }
 
-pub(crate) fn applied(applied: &Applied, is_at_boot: bool) -> String {
+/// Formats the changes that `apply` has made, the manual steps, and how to undo the changes.
+pub(crate) fn applied/*>applied_text*/(applied: &Applied, applies_at_boot: bool) -> String {
     let text = if applied.outcomes.is_empty() {
         "nothing to change\n".to_owned()
     } else {
@@ -78,41 +84,44 @@ pub(crate) fn applied(applied: &Applied, is_at_boot: bool) -> String {
     if applied
         .outcomes
         .iter()
-        .all(|one| one.effect != Effect::Changed)
+        .all(|outcome| outcome.effect != Effect::Changed)
     {
         return text;
     }
-    let lasting = if is_at_boot {
+    let reboot_note = if applies_at_boot {
         format!("{UNIT} applies the settings again at each boot.")
     } else {
         "So does a reboot, unless you run 'systemctl enable corelog-tune'.".to_owned()
     };
-    format!("{text}\n'corelog tune undo' takes the changes back. {lasting}\n")
+    format!("{text}\n'corelog tune undo' takes the changes back. {reboot_note}\n")
 }
 
-pub(crate) fn undone(undone: &Undone, is_at_boot: bool) -> String {
-    let text = match undone.outcomes.is_empty() {
-        true if undone.has_rebooted => "nothing to undo: a reboot has taken it back\n".to_owned(),
-        true => "nothing to undo\n".to_owned(),
-        false => outcomes(&undone.outcomes),
+/// Formats the values that `undo` has restored, and warns if the next boot changes them again.
+pub(crate) fn undone/*>undone_text*/(undone: &Undone, applies_at_boot: bool) -> String {
+    let text = if !undone.outcomes.is_empty() {
+        outcomes(&undone.outcomes)
+    } else if undone.has_rebooted {
+        "nothing to undo: a reboot has taken it back\n".to_owned()
+    } else {
+        "nothing to undo\n".to_owned()
     };
-    if is_at_boot {
+    if applies_at_boot {
         text + "\nThe next boot applies the settings again, unless you run 'systemctl disable corelog-tune'.\n"
     } else {
         text
     }
 }
 
-/// Empty if nothing was measured.
-pub(crate) fn latencies(before: &[Latency], after: &[Latency]) -> String {
-    let figure = |value: Option<f64>| value.map_or("-".to_owned(), |us| format!("{us:.1}"));
-    let row = |(index, line): (usize, &Latency)| {
-        let both = [line].into_iter().chain(after.get(index));
-        let figures = both.flat_map(|line| [line.time_us.p50, line.time_us.p90].map(figure));
-        [line.what.to_owned()].into_iter().chain(figures).collect()
+/// Formats a table of p50 and p90 latencies. Empty if nothing was measured.
+pub(crate) fn latencies/*>latencies_text*/(before: &[Latency], after: &[Latency]) -> String {
+    let format_us = |value: Option<f64>| value.map_or("-".to_owned(), |us| format!("{us:.1}"));
+    let row = |(index, latency): (usize, &Latency)| {
+        let both = [latency].into_iter().chain(after.get(index));
+        let percentiles = both.flat_map(|latency| [latency.time_us.p50, latency.time_us.p90].map(format_us));
+        [latency.what.to_owned()].into_iter().chain(percentiles).collect()
     };
     let rows: Vec<Vec<String>> = before.iter().enumerate().map(row).collect();
-    let head: &[&str] = match (before, after) {
+    let columns: &[&str] = match (before, after) {
         ([], _) => return String::new(),
         (_, []) => &["LATENCY", "P50 US", "P90 US"],
         _ => &[
@@ -123,9 +132,10 @@ pub(crate) fn latencies(before: &[Latency], after: &[Latency]) -> String {
             "P90 US AFTER",
         ],
     };
-    format!("\n{}", table(head, &rows))
+    format!("\n{}", table(columns, &rows))
 }
 
+/// Formats the result of `check` or `explain` as JSON.
 pub(crate) fn survey_json(broker: &Broker, survey: &Survey) -> Value {
     json!({
         "data": broker.data.display().to_string(),
@@ -134,6 +144,7 @@ pub(crate) fn survey_json(broker: &Broker, survey: &Survey) -> Value {
     })
 }
 
+/// Formats the result of `apply` as JSON.
 pub(crate) fn applied_json(applied: &Applied) -> Value {
     json!({
         "changes": applied.outcomes.iter().map(outcome_json).collect::<Value>(),
@@ -141,6 +152,7 @@ pub(crate) fn applied_json(applied: &Applied) -> Value {
     })
 }
 
+/// Formats the result of `undo` as JSON.
 pub(crate) fn undone_json(undone: &Undone) -> Value {
     json!({
         "changes": undone.outcomes.iter().map(outcome_json).collect::<Value>(),
@@ -148,11 +160,12 @@ pub(crate) fn undone_json(undone: &Undone) -> Value {
     })
 }
 
-/// Fails if a setting deviates. `forbidden` is why this process could not apply anything.
-pub(crate) fn verdict(findings: &[Finding], forbidden: Option<Error>) -> Result<(), Failure> {
-    let deviating = findings.iter().filter(|one| one.verdict.deviates());
+/// Fails if a setting deviates. `forbidden` is the reason why this process may not change the host,
+/// if there is one.
+pub(crate) fn verdict/*>check_no_deviations*/(findings: &[Finding], forbidden: Option<Error>) -> Result<(), Failure> {
+    let deviating = findings.iter().filter(|finding| finding.verdict.deviates());
     let (manual, automatic): (Vec<_>, Vec<_>) =
-        deviating.partition(|one| one.verdict.by_hand().is_some());
+        deviating.partition(|finding| finding.verdict.by_hand().is_some());
     let message = match manual.len() + automatic.len() {
         0 => return Ok(()),
         1 => "1 setting deviates".to_owned(),
@@ -161,7 +174,7 @@ pub(crate) fn verdict(findings: &[Finding], forbidden: Option<Error>) -> Result<
     let apply = match (automatic.len(), forbidden) {
         (0, _) => String::new(),
         (count, None) => format!("'corelog tune apply' changes {count}. "),
-        (count, Some(why)) => format!("'corelog tune apply' would change {count}, but {why}. "),
+        (count, Some(reason)) => format!("'corelog tune apply' would change {count}, but {reason}. "),
     };
     Err(Failure {
         hint: Some(apply + "'corelog tune explain' says what each change risks."),
@@ -169,11 +182,11 @@ pub(crate) fn verdict(findings: &[Finding], forbidden: Option<Error>) -> Result<
     })
 }
 
-/// Fails if the kernel has refused a value.
-pub(crate) fn failures(outcomes: &[Outcome]) -> Result<(), Failure> {
+/// Fails if the kernel has rejected a value. The exit code shows whether others were changed.
+pub(crate) fn failures/*>check_no_failures*/(outcomes: &[Outcome]) -> Result<(), Failure> {
     let failed = outcomes
         .iter()
-        .filter(|one| matches!(one.effect, Effect::Failed(_)));
+        .filter(|outcome| matches!(outcome.effect, Effect::Failed(_)));
     let failure = match failed.count() {
         0 => return Ok(()),
         count => Failure::refused(format!(
@@ -181,7 +194,7 @@ pub(crate) fn failures(outcomes: &[Outcome]) -> Result<(), Failure> {
             counted(count, "setting")
         )),
     };
-    if outcomes.iter().any(|one| one.effect == Effect::Changed) {
+    if outcomes.iter().any(|outcome| outcome.effect == Effect::Changed) {
         Err(Failure {
             code: EXIT_PARTIAL,
             ..failure
@@ -191,38 +204,42 @@ pub(crate) fn failures(outcomes: &[Outcome]) -> Result<(), Failure> {
     }
 }
 
-fn cell(value: Option<&str>) -> &str {
+/// Returns the value for a table cell, or `-` if there is none.
+fn cell/*>or_dash*/(value: Option<&str>) -> &str {
     value.unwrap_or("-")
 }
 
-fn cells(one: &Finding) -> Vec<String> {
+/// Returns the cells of one setting, in the order of [`HEAD`].
+fn cells/*>finding_row*/(finding: &Finding) -> Vec<String> {
     let cells = [
-        &one.name,
-        cell(one.now.as_deref()),
-        cell(one.proposal()),
-        &one.setting.why,
+        &finding.name,
+        cell(finding.now.as_deref()),
+        cell(finding.proposal()),
+        &finding.setting.why,
     ];
     cells.map(str::to_owned).into()
 }
 
-fn by_hand(findings: &[Finding]) -> String {
-    let line = |one: &Finding| Some(format!("  {}: {}\n", one.name, one.verdict.by_hand()?));
+/// Lists the changes that the operator must make by hand. Empty if there are none.
+fn by_hand/*>manual_steps_text*/(findings: &[Finding]) -> String {
+    let line = |finding: &Finding| Some(format!("  {}: {}\n", finding.name, finding.verdict.by_hand()?));
     match findings.iter().filter_map(line).collect::<String>() {
         lines if lines.is_empty() => lines,
         lines => format!("\nTo do by hand:\n{lines}"),
     }
 }
 
-fn outcomes(outcomes: &[Outcome]) -> String {
-    let row = |one: &Outcome| {
-        let result = match one.effect.reason() {
-            Some(why) => format!("{}: {why}", one.effect.word()),
-            None => one.effect.word().to_owned(),
+/// Formats a table of attempted changes, each with its old value, new value and result.
+fn outcomes/*>outcomes_table*/(outcomes: &[Outcome]) -> String {
+    let row = |outcome: &Outcome| {
+        let result = match outcome.effect.reason() {
+            Some(reason) => format!("{}: {reason}", outcome.effect.word()),
+            None => outcome.effect.word().to_owned(),
         };
         vec![
-            one.name.clone(),
-            one.before.clone(),
-            one.after.clone(),
+            outcome.name.clone(),
+            outcome.before.clone(),
+            outcome.after.clone(),
             result,
         ]
     };
@@ -230,28 +247,30 @@ fn outcomes(outcomes: &[Outcome]) -> String {
     table(&["SETTING", "BEFORE", "NOW", "RESULT"], &rows)
 }
 
-fn finding_json(one: &Finding) -> Value {
+/// Formats one host setting and its status as JSON.
+fn finding_json(finding: &Finding) -> Value {
     json!({
-        "id": one.setting.id,
-        "name": one.name,
-        "status": one.verdict.word(),
-        "now": one.now,
-        "proposed": one.proposal(),
-        "why": one.setting.why,
-        "detail": one.setting.detail,
-        "risk": one.setting.risk,
-        "survives_reboot": one.setting.survives_reboot,
-        "by_hand": one.verdict.by_hand(),
+        "id": finding.setting.id,
+        "name": finding.name,
+        "status": finding.verdict.word(),
+        "now": finding.now,
+        "proposed": finding.proposal(),
+        "why": finding.setting.why,
+        "detail": finding.setting.detail,
+        "risk": finding.setting.risk,
+        "survives_reboot": finding.setting.survives_reboot,
+        "by_hand": finding.verdict.by_hand(),
     })
 }
 
-fn outcome_json(one: &Outcome) -> Value {
+/// Formats one attempted change as JSON.
+fn outcome_json(outcome: &Outcome) -> Value {
     json!({
-        "id": one.id,
-        "name": one.name,
-        "before": one.before,
-        "now": one.after,
-        "result": one.effect.word(),
-        "reason": one.effect.reason(),
+        "id": outcome.id,
+        "name": outcome.name,
+        "before": outcome.before,
+        "now": outcome.after,
+        "result": outcome.effect.word(),
+        "reason": outcome.effect.reason(),
     })
 }

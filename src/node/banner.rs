@@ -1,4 +1,4 @@
-//! What a node prints once it is ready.
+//! The banner that a node prints once it is ready.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -13,12 +13,13 @@ use crate::config::protocols::{HTTP, ListenerKind, NATIVE};
 use crate::cores::plan::Plan;
 use crate::host::peer_address::PeerAddress;
 
-/// What people see who start a broker. Nobody may listen, and the broker serves all the same.
+/// Prints the `is ready` line, the node's addresses and a first command to try. The broker serves
+/// even if stdout is closed and this fails.
 pub(crate) fn print_banner(
     settings: &Settings,
     plan: &Plan,
-    own: Option<&PeerAddress>,
-    took: Duration,
+    peer_address: Option<&PeerAddress>,
+    startup_time: Duration,
 ) -> io::Result<()> {
     let mut out = io::stdout().lock();
     let node = plan.node.id;
@@ -28,7 +29,7 @@ pub(crate) fn print_banner(
         out,
         "corelog {} is ready after {} ms",
         env!("CARGO_PKG_VERSION"),
-        took.as_millis()
+        startup_time.as_millis()
     )?;
     writeln!(
         out,
@@ -37,11 +38,11 @@ pub(crate) fn print_banner(
     )?;
     writeln!(out, "  data        {}", settings.data.display())?;
     print_listeners(&mut out, settings, plan)?;
-    if let Some(PeerAddress { name, listen }) = own {
-        let last = listen.port().saturating_add(cores - 1);
+    if let Some(PeerAddress { name, listen }) = peer_address {
+        let last_port = listen.port().saturating_add(cores - 1);
         writeln!(
             out,
-            "  peers       {listen} to {last}, one port per core (other nodes are told {name})"
+            "  peers       {listen} to {last_port}, one port per core (other nodes are told {name})"
         )?;
     }
     if let Some(security) = security(settings) {
@@ -59,13 +60,13 @@ pub(crate) fn print_banner(
     }
     writeln!(out, "  durability  {}", durability(settings))?;
     if let Some(first) = plan.listeners.first() {
-        let told = HostPort::of(first.host.clone(), first.port);
-        writeln!(out, "Try: {}", first_command(settings, &told))?;
+        let advertised = HostPort::of(first.host.clone(), first.port);
+        writeln!(out, "Try: {}", first_command(settings, &advertised))?;
     }
     out.flush()
 }
 
-/// Those of the two protocols for records.
+/// Prints one line per Kafka listener, and one for the native listener.
 fn print_listeners(out: &mut impl Write, settings: &Settings, plan: &Plan) -> io::Result<()> {
     let cores = plan.node.cores;
     for listener in &plan.listeners {
@@ -83,30 +84,31 @@ fn print_listeners(out: &mut impl Write, settings: &Settings, plan: &Plan) -> io
         )?;
     }
     if let Ok(Some(listen)) = settings.native_listen() {
-        let last = listen.port().saturating_add(cores - 1);
-        let told = settings.native_host(listen);
+        let last_port = listen.port().saturating_add(cores - 1);
+        let advertised = settings.native_host(listen);
         writeln!(
             out,
-            "  native      {listen} to {last}, one port per core (clients are told {told}){}",
+            "  native      {listen} to {last_port}, one port per core (clients are told {advertised}){}",
             protocol(settings, ListenerKind::Native, NATIVE)
         )?;
     }
     Ok(())
 }
 
-/// No browser opens 0.0.0.0, so the host that clients are told stands for it.
-fn status_page(settings: &Settings, plan: &Plan) -> String {
-    let at = settings.http_listen;
+/// Returns the URL of the status page. No browser opens 0.0.0.0, so the advertised host replaces
+/// that address.
+fn status_page/*>status_page_url*/(settings: &Settings, plan: &Plan) -> String {
+    let address = settings.http_listen;
     let has_tls = settings.protocol_of(ListenerKind::Http, HTTP).has_tls();
     let scheme = if has_tls { "https" } else { "http" };
-    match plan.listeners.first().filter(|_| at.ip().is_unspecified()) {
-        Some(told) => format!("{scheme}://{}/", HostPort::of(told.host.clone(), at.port())),
-        None => format!("{scheme}://{at}/"),
+    match plan.listeners.first().filter(|_| address.ip().is_unspecified()) {
+        Some(listener) => format!("{scheme}://{}/", HostPort::of(listener.host.clone(), address.port())),
+        None => format!("{scheme}://{address}/"),
     }
 }
 
-/// It works in another terminal of this machine.
-fn first_command(settings: &Settings, told: &HostPort) -> String {
+/// Returns a shell command that produces a record from another terminal of this machine.
+fn first_command/*>example_command*/(settings: &Settings, advertised: &HostPort) -> String {
     let dir = settings.security_dir().filter(|_| settings.is_secure());
     let dir = dir.and_then(|dir| std::path::absolute(dir.path()).ok());
     let export = match dir.filter(|dir| dir.as_os_str() != Directory::DEFAULT) {
@@ -116,26 +118,27 @@ fn first_command(settings: &Settings, told: &HostPort) -> String {
     let create = if creates_topics_now(settings) {
         String::new()
     } else {
-        format!("corelog topic create greetings --if-not-exists -b {told} && ")
+        format!("corelog topic create greetings --if-not-exists -b {advertised} && ")
     };
-    format!("{export}{create}echo hello | corelog produce greetings -b {told}")
+    format!("{export}{create}echo hello | corelog produce greetings -b {advertised}")
 }
 
-/// None if the node has no certificate.
-fn security(settings: &Settings) -> Option<String> {
-    let between = if settings.is_secure() {
+/// Names the security directory, and whether nodes require TLS of each other. `None` if the node
+/// has no certificate.
+fn security/*>security_summary*/(settings: &Settings) -> Option<String> {
+    let peer_tls = if settings.is_secure() {
         "nodes require TLS of each other"
     } else {
         "nodes don't require TLS of each other yet: `corelog security enable`"
     };
     let dir = settings.security_dir()?;
-    Some(format!("{} ({between})", dir.path().display()))
+    Some(format!("{} ({peer_tls})", dir.path().display()))
 }
 
-/// The end of a listener's line.
-fn protocol(settings: &Settings, kind: ListenerKind, name: &str) -> String {
+/// Returns the end of a listener's line, such as ", SASL_SSL". Empty for PLAINTEXT.
+fn protocol/*>protocol_suffix*/(settings: &Settings, kind: ListenerKind, name: &str) -> String {
     let mut endpoints = settings.endpoints().into_iter();
-    let takes_both = endpoints.any(|one| one.kind == kind && one.takes_plaintext);
+    let takes_both = endpoints.any(|endpoint| endpoint.kind == kind && endpoint.takes_plaintext);
     match settings.protocol_of(kind, name) {
         Protocol::Plaintext => String::new(),
         protocol if takes_both => format!(", {protocol} and PLAINTEXT"),
@@ -143,15 +146,15 @@ fn protocol(settings: &Settings, kind: ListenerKind, name: &str) -> String {
     }
 }
 
-/// Whether `produce` finds its topic without help.
-fn creates_topics_now(settings: &Settings) -> bool {
-    let given = settings.broker.get("auto.create.topics.enable");
-    let is_on = given.map(|value| value.trim().eq_ignore_ascii_case("true"));
+/// Returns whether producing to a missing topic creates it.
+fn creates_topics_now/*>auto_creates_topics*/(settings: &Settings) -> bool {
+    let configured = settings.broker.get("auto.create.topics.enable");
+    let is_on = configured.map(|value| value.trim().eq_ignore_ascii_case("true"));
     is_on.unwrap_or_else(|| creates_topics(settings))
 }
 
-/// What a flush is worth here.
-fn durability(settings: &Settings) -> &'static str {
+/// Describes how durable an acknowledged record is in this data directory.
+fn durability/*>durability_summary*/(settings: &Settings) -> &'static str {
     if corelog_rt::is_memory(&settings.data).unwrap_or(false) {
         "NONE: the data directory is in memory (tmpfs), and is gone when the host stops"
     } else {

@@ -1,18 +1,18 @@
-//! Why a node ends.
+//! The reasons why a node exits by itself.
 
 use std::fmt;
 
 use crate::error::Error;
 
-/// Why a node has ended although no signal has asked for that. Each has a sentence that says what to do.
+/// The reason why a node has stopped without a signal. Each variant has a message for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum End {
-    /// It could not start, or something has failed. Another start may succeed.
+pub enum End/*>ExitReason*/ {
+    /// The node could not start, or has failed while running. Another start may succeed.
     Failed(Error),
-    /// It has served until it was removed from its cluster. That is a planned end.
+    /// The node served until it was removed from its cluster. This is a planned exit.
     Removed(String),
-    /// It was removed before this start could serve. Each further start ends in the same way.
-    StaysRemoved(String),
+    /// The node was removed before this start could serve. Every further start ends the same way.
+    StaysRemoved/*>AlreadyRemoved*/(String),
 }
 
 impl From<Error> for End {
@@ -32,7 +32,8 @@ impl fmt::Display for End {
 }
 
 impl End {
-    /// Of the process. systemd takes 0 for a failure if the service was never ready, and would start it again.
+    /// Returns the exit code of the process. It is not 0 for a node that was already removed:
+    /// systemd takes 0 for a failure if the service was never ready, and would restart it.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Removed(_) => 0,
@@ -41,10 +42,11 @@ impl End {
         }
     }
 
-    /// The same end, of a node that has not served yet.
-    pub(crate) fn at_start(self) -> Self {
+    /// Adapts the reason to a node that has not served yet: a removal becomes
+    /// [`End::StaysRemoved`].
+    pub(crate) fn at_start/*>during_startup*/(self) -> Self {
         match self {
-            Self::Removed(words) => Self::StaysRemoved(words),
+            Self::Removed(message) => Self::StaysRemoved(message),
             other => other,
         }
     }

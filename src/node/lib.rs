@@ -1,14 +1,14 @@
-//! A node: from a configuration to cores that serve, and back to a clean end.
+//! Runs a node: from its configuration to serving cores, and on to a clean shutdown.
 //!
-//! The housekeeping thread supervises the boot, watches the heartbeats, answers HTTP and hears
-//! signals. It never touches a core's state: cores and supervisor talk over channels. Once it answers
-//! HTTP, it leaves all work on files to other threads.
+//! The housekeeping thread supervises startup, watches the heartbeats, serves HTTP and handles
+//! signals. It never touches a core's state: the cores and the supervisor communicate over
+//! channels. Once it serves HTTP, other threads do all its file I/O.
 //!
-//! Start reading at `server.rs`, which the simulator runs too. `process.rs` has what only a real host does.
-//! A folder uses only those before it in this order: `data_dir`, `config`, `host`,
-//! `membership`, `security`, `figures`, `cores`, `certificates`, `offline`.
+//! Start reading at `server.rs`, which the simulator runs too. `process.rs` has the parts that only
+//! a real host needs. A module uses only those before it in this order: `data_dir`, `config`,
+//! `host`, `membership`, `security`, `metrics`, `cores`, `certificates`, `offline`.
 
-// They panic where nobody listens any more, and that ends the process.
+// `println!` and `eprintln!` panic on a closed pipe, and a panic ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod banner;
@@ -16,9 +16,9 @@ mod certificates;
 mod config;
 mod cores;
 mod data_dir;
-mod end;
+mod end/*>exit_reason*/;
 mod error;
-mod figures;
+mod figures/*>metrics*/;
 mod host;
 mod logins;
 mod membership;
@@ -28,8 +28,8 @@ mod preflight;
 mod process;
 mod security;
 mod server;
-mod service;
-mod space;
+mod service/*>monitoring*/;
+mod space/*>disk_space*/;
 
 pub use config::{
     CoreChoice, Explained, Flags, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources,

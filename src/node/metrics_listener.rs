@@ -1,4 +1,4 @@
-//! Opens `metrics.listen`.
+//! The optional HTTP listener that serves only `/metrics`.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use crate::config::Settings;
 use crate::error::{Context, Error};
 use crate::host::checks::wait_for_metrics_port;
 
-/// Answers there until the process ends, if the setting names an address.
-pub(crate) async fn open_metrics(
+/// Starts to serve `/metrics` on `metrics.listen`, if that is set, until the process ends.
+pub(crate) async fn open_metrics/*>open_metrics_listener*/(
     rt: &Runtime,
     settings: &Settings,
-    board: &Arc<Board>,
+    http_state: &Arc<Board>,
 ) -> Result<(), Error> {
     let Some(address) = settings.metrics_listen else {
         return Ok(());
@@ -25,7 +25,7 @@ pub(crate) async fn open_metrics(
         .hint("; see metrics.listen")?;
     tokio::spawn(http::serve_metrics(
         listener,
-        Arc::clone(board),
+        Arc::clone(http_state),
         settings.http_wait,
     ));
     Ok(())

@@ -1,6 +1,6 @@
-//! `corelog config check`: the refusals of a start that can be foreseen on this machine.
+//! `corelog config check`: finds the startup errors that can be predicted on this machine.
 //!
-//! It writes nothing, takes no port and asks no other node, so it can run beside a broker.
+//! It writes nothing, binds no port and contacts no other node, so it can run beside a broker.
 
 use std::path::Path;
 
@@ -18,19 +18,20 @@ use crate::host::peer_address::{Match, find_among};
 use crate::logins::Logins;
 use crate::security::start::source;
 
-/// Whether `serve` would get past its own checks with these settings.
+/// Checks whether `serve` would pass its startup checks with these settings.
 ///
 /// # Errors
-/// All that it would refuse, one by one.
+/// One message per failed check.
 pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
     LocalSet::new()
         .run_until(check_all(&Runtime::housekeeping(), settings))
         .await
 }
 
+/// Checks the data directory, logins, certificates, cores and ports, and collects all errors.
 async fn check_all(rt: &Runtime, settings: &Settings) -> Result<(), Vec<String>> {
     let data = &settings.data;
-    let mut checked = vec![
+    let mut results = vec![
         check_folder(data),
         check_owner(data),
         Logins::check(settings).await,
@@ -38,12 +39,12 @@ async fn check_all(rt: &Runtime, settings: &Settings) -> Result<(), Vec<String>>
         Certificates::load(&mut settings.clone()).map(drop),
     ];
     let security_dir = settings.security_dir();
-    checked.extend(security_dir.map(|dir| source(settings, &dir).map(drop)));
+    results.extend(security_dir.map(|dir| source(settings, &dir).map(drop)));
     let allowed = corelog_rt::allowed_cpus();
     let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time());
     let cores = cpus.as_ref().map_or(1, Vec::len);
-    checked.push(cpus.map(drop));
-    checked.push(
+    results.push(cpus.map(drop));
+    results.push(
         check_addresses(
             rt,
             settings.clone(),
@@ -51,19 +52,20 @@ async fn check_all(rt: &Runtime, settings: &Settings) -> Result<(), Vec<String>>
         )
         .await,
     );
-    let wrong: Vec<String> = checked
+    let errors: Vec<String> = results
         .into_iter()
         .filter_map(Result::err)
         .map(|error| error.to_string())
         .collect();
-    if wrong.is_empty() { Ok(()) } else { Err(wrong) }
+    if errors.is_empty() { Ok(()) } else { Err(errors) }
 }
 
-/// A start makes the folders that are missing, but not within a file.
-fn check_folder(data: &Path) -> Result<(), Error> {
+/// Fails if the data directory or one of its ancestors is a file. Startup creates missing
+/// directories.
+fn check_folder/*>check_data_path*/(data: &Path) -> Result<(), Error> {
     match data.ancestors().find(|path| path.exists()) {
         Some(path) if !path.is_dir() => Err(Error::new(format!(
-            "data is {}, and {} is not a folder",
+            "data is {}, and {} is not a directory",
             data.display(),
             path.display()
         ))),
@@ -71,16 +73,17 @@ fn check_folder(data: &Path) -> Result<(), Error> {
     }
 }
 
+/// Determines this node's peer address, and checks the ports of all listeners.
 async fn check_addresses(rt: &Runtime, mut settings: Settings, cores: u16) -> Result<(), Error> {
     let member = Member::peek(&settings.data).map_err(Error::new)?;
     let join = settings.join.clone();
-    let mut peers = settings.peers_listen;
-    // A member knows its own name, and doesn't look for it in `join`.
+    let mut peers_listen = settings.peers_listen;
+    // A member has stored its own name, and doesn't search for it in `join`.
     if !join.is_empty()
         && member.is_none_or(|member| member.voters.is_empty())
-        && let Match::Here(own) = find_among(rt, &mut settings, &join).await?
+        && let Match::Here(peer_address) = find_among(rt, &mut settings, &join).await?
     {
-        peers = Some(own.listen);
+        peers_listen = Some(peer_address.listen);
     }
-    check_ports(&settings, peers, cores)
+    check_ports(&settings, peers_listen, cores)
 }

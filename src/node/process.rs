@@ -48,16 +48,17 @@ use crate::security::start::leave;
 use crate::server::Server;
 use crate::space::repeat_step;
 
-/// How long memory that was freed is kept for the next allocation.
-const FREED_MEMORY_KEPT: Duration = Duration::from_secs(10);
-const LANE_PARCELS_MAX: usize = 64;
-/// Containers are told that of their machine.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// How long the allocator keeps freed memory for reuse.
+const FREED_MEMORY_KEPT/*>FREED_MEMORY_RETENTION*/: Duration = Duration::from_secs(10);
+/// How many batches of messages can wait in one channel between two cores.
+const LANE_PARCELS_MAX/*>MESH_CHANNEL_CAPACITY*/: usize = 64;
+/// The kernel's id of the current boot. A container sees the id of its host.
+const BOOT_ID/*>BOOT_ID_PATH*/: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Runs a broker until SIGTERM or SIGINT. A second signal ends the process at once.
 ///
 /// # Errors
-/// Why it has ended by itself, or what failed.
+/// If the node fails, or is removed from its cluster.
 pub fn serve(settings: &Settings) -> Result<(), End> {
     settings.check().map_err(Error::new)?;
     corelog_logging::configure(settings.log_level, settings.log_format);
@@ -71,7 +72,8 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
         .build_local(LocalOptions::default());
     let runtime = runtime.context("start the housekeeping thread")?;
     let descriptors = runtime.block_on(repeat_step(|| check_host(settings)))?;
-    // Only the end of the process gives the lock back, because a write may still hang on another thread.
+    // Only the exit of the process releases the lock, because a write may still hang on another
+    // thread.
     let _lock = ManuallyDrop::new(runtime.block_on(repeat_step(|| lock(&settings.data)))?);
     let _latency = LatencyHold::take(settings.latency)?;
     let served = runtime.block_on(async {
@@ -84,35 +86,42 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     if let Err(End::Removed(_) | End::StaysRemoved(_)) = served {
         runtime.block_on(leave(settings));
     }
-    // A start that was stopped may leave work on files behind. Nobody waits for its end.
+    // An interrupted start may leave file I/O running on other threads. Don't wait for it.
     runtime.shutdown_background();
     corelog_logging::flush_repeats();
     served
 }
 
-/// Lives on the housekeeping thread.
-pub(crate) struct Process {
-    started: Instant,
+/// The [`Machine`] of a real host: threads, ports, signals, systemd and HTTP. It lives on the
+/// housekeeping thread.
+pub(crate) struct Process/*>HostProcess*/ {
+    started/*>started_at*/: Instant,
     resources: Resources,
-    /// Of each core.
+    /// The CPU to which each core is pinned, if any.
     cpus: Vec<Option<usize>>,
     runtime: RuntimeKind,
-    options: Cell<Options>,
+    /// The options for the runtime of the cores, which [`Process::probe_disk`] sets.
+    options/*>runtime_options*/: Cell<Options>,
+    /// The threads of the cores, while they run.
     cores: Shared<Option<Cores>>,
-    ports: Cell<Vec<HeldPort>>,
+    /// The ports that this process keeps reserved for its listeners.
+    ports/*>reserved_ports*/: Cell<Vec<HeldPort>>,
     signals: Mutex<Signals>,
     systemd: Systemd,
-    board: Arc<Board>,
-    has_http: Cell<bool>,
+    /// The readiness and metrics that the HTTP listener serves.
+    board/*>http_state*/: Arc<Board>,
+    has_http/*>is_http_open*/: Cell<bool>,
 }
 
 impl Process {
+    /// Installs the signal handlers, and assigns the cores to CPUs. `descriptors` is the limit on
+    /// open files.
     fn new(settings: &Settings, descriptors: u64) -> Result<Self, Error> {
         let signals = Signals::new()?;
-        let board = Arc::new(Board::new());
+        let http_state = Arc::new(Board::new());
         let allowed = corelog_rt::allowed_cpus();
         let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time())?;
-        let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
+        let cores = u16::try_from(cpus.len()).map_err(|_| "the number of cores exceeds 65535")?;
         Ok(Self {
             started: Instant::now(),
             resources: Resources {
@@ -128,13 +137,14 @@ impl Process {
             cores: Shared::new(None),
             ports: Cell::default(),
             signals: Mutex::new(signals),
-            systemd: Systemd::start(Arc::clone(&board)),
-            board,
+            systemd: Systemd::start(Arc::clone(&http_state)),
+            board: http_state,
             has_http: Cell::new(false),
         })
     }
 
-    pub(crate) fn board(&self) -> &Board {
+    /// Returns the readiness and metrics that the HTTP listener serves.
+    pub(crate) fn board/*>http_state*/(&self) -> &Board {
         &self.board
     }
 
@@ -142,33 +152,36 @@ impl Process {
         &self.systemd
     }
 
+    /// Returns the progress counters of the cores. Panics unless the cores run.
     pub(crate) fn heartbeats(&self) -> Heartbeats {
         self.cores
             .with(|cores| cores.as_ref().expect("the cores run").heartbeats())
     }
 
-    /// Takes all ports for this process. A node that nobody has told to listen for others does so where it can.
-    pub(crate) async fn hold_ports(
+    /// Reserves the ports of all listeners, and returns the peer address. A node without a
+    /// configured peer address takes the default one if its ports are free.
+    pub(crate) async fn hold_ports/*>reserve_ports*/(
         &self,
         rt: &Runtime,
         settings: &Settings,
-        mut own: Option<PeerAddress>,
+        mut peer_address: Option<PeerAddress>,
     ) -> Result<Option<PeerAddress>, Error> {
-        let asked = Instant::now();
+        let started_at = Instant::now();
         let cores = self.resources.cores;
-        let mut ports = hold_ports(rt, settings, own.as_ref().map(|own| own.listen), cores).await?;
-        if let (None, Some(default)) = (&own, by_default(settings, cores))
-            && let Some((default, held)) =
-                hold_if_free(rt, settings, default, cores, asked.elapsed()).await
+        let mut ports = hold_ports(rt, settings, peer_address.as_ref().map(|peer_address| peer_address.listen), cores).await?;
+        if let (None, Some(default)) = (&peer_address, by_default(settings, cores))
+            && let Some((default, peer_ports)) =
+                hold_if_free(rt, settings, default, cores, started_at.elapsed()).await
         {
-            ports.extend(held);
-            own = Some(default);
+            ports.extend(peer_ports);
+            peer_address = Some(default);
         }
         self.ports.set(ports);
-        Ok(own)
+        Ok(peer_address)
     }
 
-    /// Answers HTTP from the first call until the process ends.
+    /// Starts the HTTP and metrics listeners, which run until the process ends. Later calls do
+    /// nothing.
     pub(crate) async fn open_http(&self, rt: &Runtime, settings: &Settings) -> Result<(), Error> {
         if self.has_http.replace(true) {
             return Ok(());
@@ -190,7 +203,7 @@ impl Process {
         Ok(())
     }
 
-    /// Finds how the cores are to run on this disk.
+    /// Chooses how the cores flush to this disk, and stores the options for their runtime.
     pub(crate) async fn probe_disk(&self, settings: &Settings) -> Result<(), Error> {
         let spin = settings.spin;
         let settings = settings.clone();
@@ -199,9 +212,9 @@ impl Process {
         Ok(())
     }
 
-    /// Tells the terminal and systemd that clients are served.
-    pub(crate) fn announce(&self, settings: &Settings, plan: &Plan, own: Option<&PeerAddress>) {
-        let _ = print_banner(settings, plan, own, self.started.elapsed());
+    /// Prints the banner, notifies systemd, and starts to remove empty topic directories.
+    pub(crate) fn announce/*>announce_ready*/(&self, settings: &Settings, plan: &Plan, peer_address: Option<&PeerAddress>) {
+        let _ = print_banner(settings, plan, peer_address, self.started.elapsed());
         let node = plan.node.id;
         let address = HostPort::of(plan.node.host.clone(), plan.node.port);
         self.systemd
@@ -209,8 +222,8 @@ impl Process {
         tokio::spawn(remove_empty_topic_folders(plan.dir.clone()));
     }
 
-    /// Tells systemd that the node drains. The next signal ends the process at once.
-    pub(crate) async fn stopping(&self) -> ! {
+    /// Notifies systemd that the node is stopping, then exits the process at the next signal.
+    pub(crate) async fn stopping/*>exit_on_next_signal*/(&self) -> ! {
         self.systemd.stopping();
         self.stop_signal().await;
         std::process::exit(1)
@@ -222,7 +235,8 @@ impl Machine for Process {
         self.resources
     }
 
-    /// Where the kernel doesn't say, each start is taken for one under another boot.
+    /// Reads the kernel's boot id. If that fails, it returns a random id, so that each start counts
+    /// as one after a reboot.
     fn boot_id(&self) -> String {
         let boot = std::fs::read_to_string(BOOT_ID);
         boot.map_or_else(
@@ -260,10 +274,10 @@ impl Machine for Process {
 
     fn restart(&self) -> BoxFuture<'_, io::Error> {
         let mut arguments = std::env::args_os();
-        let called = arguments.next().unwrap_or_default();
+        let arg0 = arguments.next().unwrap_or_default();
         Box::pin(async {
             match std::env::current_exe() {
-                Ok(program) => Command::new(program).arg0(called).args(arguments).exec(),
+                Ok(program) => Command::new(program).arg0(arg0).args(arguments).exec(),
                 Err(error) => error,
             }
         })

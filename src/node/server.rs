@@ -47,77 +47,83 @@ use crate::security::start::{self as security, Starting};
 use crate::service::attend_cores;
 use crate::space;
 
-/// A drain that takes longer ends the process all the same: what is acknowledged is on disk.
-const DRAIN_MAX: Duration = Duration::from_secs(60);
+/// How long a graceful shutdown may take. After that the process exits anyway, because acknowledged
+/// records are on disk.
+const DRAIN_MAX/*>DRAIN_TIMEOUT*/: Duration = Duration::from_secs(60);
 
-/// A node that is about to start.
+/// Runs one node from startup to shutdown, on a real host or in the simulator.
 pub struct Server<'a> {
-    /// Of the housekeeping thread.
+    /// The runtime of the housekeeping thread.
     rt: &'a Runtime,
     machine: &'a dyn Machine,
-    board: &'a Board,
-    /// None in the simulator, which has no HTTP, no terminal, no service manager and no other programs.
+    /// The readiness and status that the HTTP listener serves.
+    board/*>http_state*/: &'a Board,
+    /// The real host. `None` in the simulator, which has no HTTP, terminal, service manager or
+    /// other programs.
     process: Option<&'a Process>,
 }
 
 impl<'a> Server<'a> {
-    /// `board` gets what `/ready` says.
-    pub fn new(rt: &'a Runtime, machine: &'a dyn Machine, board: &'a Board) -> Self {
+    /// Creates a node without the parts of a real host. It reports its readiness to `http_state`.
+    pub fn new(rt: &'a Runtime, machine: &'a dyn Machine, http_state: &'a Board) -> Self {
         Self {
             rt,
             machine,
-            board,
+            board: http_state,
             process: None,
         }
     }
 
-    pub(crate) fn in_process(rt: &'a Runtime, process: &'a Process) -> Self {
+    /// Creates a node that runs on a real host.
+    pub(crate) fn in_process/*>on_host*/(rt: &'a Runtime, process: &'a Process) -> Self {
         Self {
             process: Some(process),
             ..Self::new(rt, process, process.board())
         }
     }
 
-    /// Runs the node until it is asked to stop. The data directory exists, and no other process uses it.
+    /// Runs the node until it receives a stop signal. The data directory must exist, and no other
+    /// process may use it.
     ///
     /// # Errors
-    /// Why it has ended by itself, or what failed.
+    /// If the node fails, or is removed from its cluster.
     pub fn run(self, mut settings: Settings) -> BoxFuture<'a, Result<(), End>> {
         Box::pin(async move {
-            let mut ended = match self.unless_stopped(self.enter(&mut settings)).await {
-                Ok(entered) => self.serve(&settings, entered).await,
-                Err(end) => Err(end),
+            let mut result = match self.unless_stopped(self.enter(&mut settings)).await {
+                Ok(prepared) => self.serve(&settings, prepared).await,
+                Err(reason) => Err(reason),
             };
-            if let Err(End::Removed(words) | End::StaysRemoved(words)) = &mut ended {
-                words.extend(removal::warning(self.rt, &settings.data).await);
+            if let Err(End::Removed(message) | End::StaysRemoved(message)) = &mut result {
+                message.extend(removal::warning(self.rt, &settings.data).await);
             }
-            ended
+            result
         })
     }
 
-    /// What comes of this part of the start, unless a signal ends the node first. A full disk is waited out.
-    async fn unless_stopped<O>(
+    /// Runs a phase of startup, and fails if a stop signal arrives first. If the phase finds the
+    /// disk full, the process restarts after a pause.
+    async fn unless_stopped/*>run_startup_phase*/<O>(
         &self,
-        part: impl Future<Output = Result<O, End>>,
+        phase: impl Future<Output = Result<O, End>>,
     ) -> Result<O, End> {
         let stopped = async {
             self.machine.stop_signal().await;
             Err(End::Failed("stopped while starting".into()))
         };
-        let part = async {
-            match part.await {
+        let phase = async {
+            match phase.await {
                 Err(End::Failed(error)) if error.is_disk_full() => {
                     Err(self.start_again(error).await)
                 }
-                done => done,
+                result => result,
             }
         };
-        or(part, stopped).await
+        or(phase, stopped).await
     }
 
-    /// A part of the start has met a full disk, and has not waited by itself. After a failed flush nobody knows what the
-    /// disk holds, so this process becomes a new one, as after a kill. Returns only if that fails.
-    async fn start_again(&self, cause: Error) -> End {
+    /// Pauses, then replaces this process with a new one, because the contents of the disk are
+    /// unknown after a failed flush. Returns only if the restart fails.
+    async fn start_again/*>restart_after_disk_full*/(&self, cause: Error) -> End {
         space::pause(self.rt, self.board, &cause).await;
         let error = self.machine.restart().await;
         End::Failed(cause.hint(format!(
@@ -125,97 +131,101 @@ impl<'a> Server<'a> {
         )))
     }
 
-    /// All that happens before a core runs.
-    async fn enter(&self, settings: &mut Settings) -> Result<Entered, End> {
+    /// Does all that precedes the start of the cores: security, addresses, checks of the host, and
+    /// joining the cluster.
+    async fn enter/*>prepare*/(&self, settings: &mut Settings) -> Result<Entered, End> {
         let rt = self.rt;
         let resources = self.machine.resources();
         let cores = resources.cores;
         let limits = Limits::of(resources);
-        let mut past = state_unless_removed(rt, settings).await?;
-        let security = security::start(rt, settings, &mut past).await?;
-        let names = bootstrap::names(settings, &past)?;
+        let mut dir_state = state_unless_removed(rt, settings).await?;
+        let security = security::start(rt, settings, &mut dir_state).await?;
+        let names = bootstrap::names(settings, &dir_state)?;
         let certificates = Certificates::load(settings)?;
         let logins = Logins::start(settings, self.board, self.machine.key_set()).await?;
-        let own = self.locate(settings, &past, &names).await?;
-        // A host that is too small is refused before a cluster is formed with it. The others' cores are a guess so far.
+        let peer_address = self.locate(settings, &dir_state, &names).await?;
+        // Reject a host that is too small before a cluster is formed with it. The peers' core
+        // counts are only a guess so far.
         limits.connections_max(
             settings,
             cores,
-            &vec![cores; bootstrap::others(settings, &past)],
+            &vec![cores; bootstrap::others(settings, &dir_state)],
         )?;
         space::wait_for_first_start(rt, self.board, settings, cores).await?;
         if let Some(process) = self.process {
             process.probe_disk(settings).await?;
         }
         let (mut plan, link, identity, member) =
-            self.join(settings, past, own.as_ref(), security).await?;
+            self.join(settings, dir_state, peer_address.as_ref(), security).await?;
         certificates.watch(settings, plan.findings.clone()).await?;
-        let others = cores_of_others(rt, settings, identity, &member, cores).await?;
+        let peer_cores = cores_of_others(rt, settings, identity, &member, cores).await?;
         plan.logins = logins;
         plan.log.segment_files_max = resources.segment_files_max;
-        plan.door.connections_max = limits.connections_max(settings, cores, &others)?;
+        plan.door.connections_max = limits.connections_max(settings, cores, &peer_cores)?;
         Ok(Entered {
             plan,
             link,
             identity,
             member,
-            own,
+            own: peer_address,
         })
     }
 
-    /// Finds this node's name, and takes its ports. None if no other node can reach it.
-    async fn locate(
+    /// Determines this node's peer address, reserves its ports, and opens HTTP. Returns `None` if
+    /// no other node can reach it.
+    async fn locate/*>resolve_peer_address*/(
         &self,
         settings: &mut Settings,
-        past: &DirState,
+        dir_state: &DirState,
         names: &[PeerName],
     ) -> Result<Option<PeerAddress>, Error> {
         let rt = self.rt;
         let cores = self.machine.resources().cores;
-        // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
-        if let Some(process) = self.process.filter(|_| discovery::seeks(past, names)) {
+        // A node that may have to wait opens HTTP first, to report that at `/ready`. Any other node
+        // first reports errors about its client ports.
+        if let Some(process) = self.process.filter(|_| discovery::seeks(dir_state, names)) {
             process.open_http(rt, settings).await?;
         }
         let mut waiting = Waiting::new(rt, self.board);
-        let own = loop {
-            match discovery::locate(rt, settings, past, names, |why| waiting.say(why)).await {
-                Err(Unplaced::Late(why)) => waiting.say(why),
-                found => break found?,
+        let peer_address = loop {
+            match discovery::locate(rt, settings, dir_state, names, |reason| waiting.say(reason)).await {
+                Err(Unplaced::Late(reason)) => waiting.say(reason),
+                result => break result?,
             }
             if let Some(process) = self.process {
                 process.open_http(rt, settings).await?;
             }
             rt.sleep(discovery::SEEK_EVERY).await;
         };
-        if let Some(own) = &own {
-            default_ports::move_native(settings, own.listen, cores);
+        if let Some(peer_address) = &peer_address {
+            default_ports::move_native(settings, peer_address.listen, cores);
         }
         settings.check()?;
-        settings.check_found_peers_address(own.as_ref().map(|own| own.listen))?;
+        settings.check_found_peers_address(peer_address.as_ref().map(|peer_address| peer_address.listen))?;
         let Some(process) = self.process else {
-            return Ok(own.or_else(|| by_default(settings, cores)));
+            return Ok(peer_address.or_else(|| by_default(settings, cores)));
         };
-        let own = process.hold_ports(rt, settings, own).await?;
+        let peer_address = process.hold_ports(rt, settings, peer_address).await?;
         process.open_http(rt, settings).await?;
-        Ok(own)
+        Ok(peer_address)
     }
 
-    /// Waits until this node belongs to a cluster, and plans what its cores do there.
-    async fn join(
+    /// Waits until this node is a member of a cluster, and builds the plan for its cores.
+    async fn join/*>join_cluster*/(
         &self,
         settings: &Settings,
-        past: DirState,
-        own: Option<&PeerAddress>,
+        dir_state: DirState,
+        peer_address: Option<&PeerAddress>,
         security: Option<Starting>,
     ) -> Result<(Plan, MetadataLink, Identity, Member), Error> {
         let rt = self.rt;
-        let board = self.board;
+        let http_state = self.board;
         let cores = self.machine.resources().cores;
-        let entering = bootstrap::enter_cluster(rt, settings, past, own, cores, board);
+        let entering = bootstrap::enter_cluster(rt, settings, dir_state, peer_address, cores, http_state);
         let (identity, mut member, security) = match security {
             Some(starting) => {
                 let (identity, member) = or(entering, starting.until_refused()).await?;
-                let security = starting.certify(settings, &member, own).await?;
+                let security = starting.certify(settings, &member, peer_address).await?;
                 (identity, member, Some(security))
             }
             None => entering
@@ -228,8 +238,8 @@ impl<'a> Server<'a> {
             plan.door.access = plan.door.access.with_audit(audit);
         }
         if self.process.is_some() {
-            board.desk().open();
-            plan.status = Some(board.desk());
+            http_state.desk().open();
+            plan.status = Some(http_state.desk());
         }
         plan.voters = replicas(&member.voters);
         plan.learners = replicas(&member.learners);
@@ -239,103 +249,108 @@ impl<'a> Server<'a> {
             plan.staleness.set();
         }
         plan.split_brain = SplitBrain::load(rt, &settings.data, identity.cluster).await;
-        if let Some(own) = own {
+        if let Some(peer_address) = peer_address {
             plan.node.peers = Some(Endpoint {
-                host: own.name.host.clone(),
-                port: own.name.port,
+                host: peer_address.name.host.clone(),
+                port: peer_address.name.port,
             });
-            let listen = core_ports(own.listen, cores)?;
+            let listen = core_ports(peer_address.listen, cores)?;
             let transport_plan =
-                bootstrap::transport_plan(rt, settings, identity, &mut member, own, listen).await;
-            let known = (&link.member_list, &transport_plan.directories);
-            plan.security = security.map(|one| one.enter((identity, &member), known, &plan.door));
+                bootstrap::transport_plan(rt, settings, identity, &mut member, peer_address, listen).await;
+            plan.security = security.map(|security| {
+                let directories = &transport_plan.directories;
+                security.enter(identity, &member, &link.member_list, directories, &plan.door)
+            });
             plan.transport_plan = Some(transport_plan);
         }
         Ok((plan, link, identity, member))
     }
 
-    /// From the start of the cores to their end.
-    async fn serve(&self, settings: &Settings, entered: Entered) -> Result<(), End> {
+    /// Starts the cores, serves until a signal, a failure or a removal, and then drains.
+    async fn serve(&self, settings: &Settings, prepared: Entered) -> Result<(), End> {
         let Entered {
             plan,
             link,
             identity,
             member,
-            own,
-        } = entered;
+            own: peer_address,
+        } = prepared;
         let mut supervisor = Supervisor::start(self.rt, self.machine, plan)?;
         let plan = supervisor.plan();
         let introductions = Introductions::new();
         let context = plan.monitor_context();
-        let found = introductions.sender.clone();
+        let introduction_sender = introductions.sender.clone();
         let rendezvous = Rendezvous {
             settings,
             identity,
             member: &member,
             name: context.name.clone(),
         };
-        let watching = monitor(
+        let monitoring = monitor(
             self.rt,
             context,
             identity, member.clone(),
             link,
             introductions,
         );
-        let watching = or(watching, self.watch_others(&plan));
-        let mut watching = pin!(or(plan.staleness.restart(self.machine), watching));
-        self.unless_stopped(self.boot(&mut supervisor, (rendezvous, found), &mut watching))
+        let monitoring = or(monitoring, self.watch_others(&plan));
+        let mut monitoring = pin!(or(plan.staleness.restart(self.machine), monitoring));
+        self.unless_stopped(self.boot(&mut supervisor, rendezvous, introduction_sender, &mut monitoring))
             .await?;
         if let Some(process) = self.process {
-            process.announce(settings, &plan, own.as_ref());
+            process.announce(settings, &plan, peer_address.as_ref());
         }
         self.machine.on_serving();
         let node = plan.node.id;
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
-            end = watching => Err(end),
+            reason = monitoring => Err(reason),
             () = self.machine.stop_signal() => Ok(()),
             error = attend_cores(self.rt, &mut supervisor, self.board, self.process) => Err(End::Failed(error)),
         };
         let drained = self.drain(&mut supervisor).await;
         plan.door.access.audit().flush();
-        ended.and(drained.map_err(End::Failed))
+        result.and(drained.map_err(End::Failed))
     }
 
-    /// Looks after rivals, and after members that wait with an empty disk. Never returns.
-    async fn watch_others(&self, plan: &Plan) -> End {
-        let report = |found| {
+    /// Persists rival clusters, and reports members that wait with an empty disk. Never returns.
+    async fn watch_others/*>watch_peers*/(&self, plan: &Plan) -> End {
+        let report = |finding| {
             plan.findings
-                .put(REPLACEMENT_WAITS, Subject::Cluster, found)
+                .put(REPLACEMENT_WAITS, Subject::Cluster, finding)
         };
         let peers = plan.monitor_context().peers;
         let blank = blank_members::watch(self.rt, plan.node.id, peers, report);
         match or(plan.split_brain.keep(self.rt), blank).await {}
     }
 
-    /// Until the cores serve. Meanwhile the node looks for the other members, and says what it waits for.
+    /// Boots the cores until they serve. Meanwhile it contacts the other members, and reports what
+    /// startup waits for.
     async fn boot(
         &self,
         supervisor: &mut Supervisor<'_>,
-        (rendezvous, found): (Rendezvous<'_>, mpsc::Sender<Introduction>),
+        rendezvous: Rendezvous<'_>,
+        introduction_sender: mpsc::Sender<Introduction>,
         monitor: impl Future<Output = End>,
     ) -> Result<(), End> {
         let plan = supervisor.plan();
-        let (waits, told) = watch::channel(None);
+        let (waiting_sender, waiting_for) = watch::channel(None);
         tokio::select! {
             biased;
-            end = monitor => return Err(end.at_start()),
+            reason = monitor => return Err(reason.at_start()),
             booted = supervisor.boot() => booted?,
-            error = rendezvous.run(self.rt, &waits, found) => return Err(End::Failed(error)),
-            // It ends only when the cores listen, so a client that it closes finds them at its next try.
-            never = tell_status(self.rt, &plan, self.board, told) => match never {},
+            error = rendezvous.run(self.rt, &waiting_sender, introduction_sender) => return Err(End::Failed(error)),
+            // This future is dropped only once the cores listen, so a client whose connection it
+            // closes reaches them at its next attempt.
+            never = tell_status(self.rt, &plan, self.board, waiting_for) => match never {},
         }
         self.board.set_unready(supervisor.unready());
         Ok(())
     }
 
-    /// Stops the cores.
+    /// Stops the cores gracefully, within [`DRAIN_MAX`]. Another signal ends the process at once.
     async fn drain(&self, supervisor: &mut Supervisor<'_>) -> Result<(), Error> {
         let node = supervisor.plan().node.id;
         tracing::info!("node {node} is stopping");
@@ -353,44 +368,50 @@ impl<'a> Server<'a> {
     }
 }
 
-/// A member whose cores don't run yet.
-struct Entered {
+/// A node that is a member of its cluster, and whose cores don't run yet.
+struct Entered/*>PreparedNode*/ {
     plan: Plan,
-    link: MetadataLink,
+    /// The membership monitor's end of the channels to core 0.
+    link/*>metadata_link*/: MetadataLink,
     identity: Identity,
     member: Member,
-    own: Option<PeerAddress>,
+    /// This node's address for peers. `None` if no other node can reach it.
+    own/*>peer_address*/: Option<PeerAddress>,
 }
 
-/// How many cores each other member has. One that doesn't answer is taken to have as many as this node.
+/// Queries how many cores each other member has. A member that doesn't respond is assumed to have
+/// as many as this node.
 ///
 /// # Errors
-/// Another process runs as this node.
-async fn cores_of_others(
+/// If another process runs as this node.
+async fn cores_of_others/*>peer_core_counts*/(
     rt: &Runtime,
     settings: &Settings,
     identity: Identity,
     member: &Member,
     cores: u16,
 ) -> Result<Vec<u16>, Error> {
-    let Some(others @ 1..) = member.all().count().checked_sub(1) else {
+    let Some(peer_count @ 1..) = member.all().count().checked_sub(1) else {
         return Ok(Vec::new());
     };
-    let answers = duplicate::check(rt, identity, member, &settings.credentials()).await?;
-    let known = answers.iter().map(|says| says.cores);
-    Ok(known.chain(std::iter::repeat(cores)).take(others).collect())
+    let responses = duplicate::check(rt, identity, member, &settings.credentials()).await?;
+    let reported = responses.iter().map(|response| response.cores);
+    Ok(reported.chain(std::iter::repeat(cores)).take(peer_count).collect())
 }
 
-async fn state_unless_removed(rt: &Runtime, settings: &Settings) -> Result<DirState, End> {
+/// Reads the state of the data directory, and fails if it records that the node was removed.
+async fn state_unless_removed/*>read_state_unless_removed*/(rt: &Runtime, settings: &Settings) -> Result<DirState, End> {
     match read_state(rt, &settings.data, settings.node_id).await? {
         DirState::Member(identity, _) if removal::is_noted(rt, &settings.data, identity).await => {
             Err(End::StaysRemoved(removal::words(identity)))
         }
-        past => Ok(past),
+        dir_state => Ok(dir_state),
     }
 }
 
-fn plan(
+/// Builds the parts of the plan that follow from the settings. The caller adds the members, the
+/// transport and the logins.
+fn plan/*>plan_from_settings*/(
     settings: &Settings,
     identity: Identity,
     cores: u16,
@@ -403,7 +424,7 @@ fn plan(
     let first = listeners.first().ok_or("no listener for clients")?;
     let mut log = settings.log.clone();
     log.dir = settings.data.clone();
-    let door = corelog_front::Options {
+    let listener_options = corelog_front::Options {
         access: settings.access()?,
         request_bytes_max: broker.request_bytes_max,
         idle_max: broker.connection_idle_max,
@@ -416,7 +437,7 @@ fn plan(
     let native = native(settings, cores)?;
     Ok(Plan {
         status: None,
-        enforcement: Enforcement::new(settings, &door.access),
+        enforcement: Enforcement::new(settings, &listener_options.access),
         dir: settings.data.clone(),
         cluster: identity.cluster,
         voters: Vec::new(),
@@ -432,16 +453,17 @@ fn plan(
             id: identity.node,
             host: first.host.clone(),
             port: first.port,
-            // A single listener is everybody's. Several are told apart by their names, the first one too.
+            // A single listener serves all clients. If there are several, each is registered by
+            // name, including the first.
             listeners: match listeners.len() {
                 1 => Vec::new(),
                 _ => listeners.iter().map(address_of).collect(),
             },
             cores,
             rack: settings.rack.clone(),
-            native: native.as_ref().map(|(_, told)| Endpoint {
-                host: told.host.clone(),
-                port: told.port,
+            native: native.as_ref().map(|(_, advertised)| Endpoint {
+                host: advertised.host.clone(),
+                port: advertised.port,
             }),
             #[cfg(debug_assertions)]
             versions: crate::planted::levels(),
@@ -449,7 +471,7 @@ fn plan(
         },
         local,
         log,
-        door,
+        door: listener_options,
         tls: settings.tls_listeners()?,
         logins: Logins::default(),
         listeners,
@@ -459,20 +481,21 @@ fn plan(
     })
 }
 
-/// See [`Plan::native`].
-fn native(settings: &Settings, cores: u16) -> Result<Option<(Vec<SocketAddr>, Address)>, Error> {
+/// Returns each core's address for the native protocol, and the advertised address. `None` if that
+/// protocol is off.
+fn native/*>native_addresses*/(settings: &Settings, cores: u16) -> Result<Option<(Vec<SocketAddr>, Address)>, Error> {
     let Some(listen) = settings.native_listen()? else {
         return Ok(None);
     };
-    let told = Address {
+    let advertised = Address {
         host: settings.native_host(listen),
         port: listen.port(),
     };
-    Ok(Some((core_ports(listen, cores)?, told)))
+    Ok(Some((core_ports(listen, cores)?, advertised)))
 }
 
-/// As the other nodes tell it to their clients.
-fn address_of(listener: &Listener) -> ListenerAddress {
+/// Returns the name, host and port that other nodes advertise for this listener.
+fn address_of/*>advertised_address*/(listener: &Listener) -> ListenerAddress {
     ListenerAddress {
         name: listener.name.clone(),
         host: listener.host.clone(),

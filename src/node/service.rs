@@ -1,4 +1,5 @@
-//! What the housekeeping thread does while the cores serve: it shows their figures, and watches their heartbeats.
+//! The housekeeping thread's loop while the cores serve: it publishes their metrics, and watches
+//! their heartbeats.
 
 use std::time::{Duration, Instant};
 
@@ -16,27 +17,29 @@ use crate::figures::Observer;
 use crate::host::systemd::Cores;
 use crate::process::Process;
 
+/// The health problem that a core makes no progress.
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 
-/// How often statistics and heartbeats are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the heartbeats are checked and the statistics are published.
+const LOOK_EVERY/*>CHECK_INTERVAL*/: Duration = Duration::from_secs(1);
 
-/// Returns only if a core fails, and says why.
-pub(crate) async fn attend_cores(
+/// Keeps `/ready` and the metrics current while the cores serve. Returns only if a core fails, with
+/// its error.
+pub(crate) async fn attend_cores/*>monitor_cores*/(
     rt: &Runtime,
     supervisor: &mut Supervisor<'_>,
-    board: &Board,
+    http_state: &Board,
     process: Option<&Process>,
 ) -> Error {
-    let mut watch = process.map(|process| Watch::new(process, supervisor));
+    let mut monitor = process.map(|process| Watch::new(process, supervisor));
     loop {
-        let stuck = watch.as_mut().and_then(|watch| watch.look(supervisor));
-        board.set_unready(stuck.or_else(|| supervisor.unready()));
+        let stuck = monitor.as_mut().and_then(|monitor| monitor.look(supervisor));
+        http_state.set_unready(stuck.or_else(|| supervisor.unready()));
         let samples = supervisor.samples();
         let sampling = async {
-            while let (Ok((core, sample)), Some(watch)) = (samples.recv_async().await, &mut watch) {
-                let figures = watch.observer.take(watch.began.elapsed(), core, sample);
-                watch.show(figures);
+            while let (Ok((core, sample)), Some(monitor)) = (samples.recv_async().await, &mut monitor) {
+                let metrics = monitor.observer.take(monitor.began.elapsed(), core, sample);
+                monitor.show(metrics);
             }
             pending().await
         };
@@ -46,38 +49,41 @@ pub(crate) async fn attend_cores(
     }
 }
 
-/// What only real threads have: heartbeats, and figures that somebody reads.
-struct Watch<'a> {
+/// Checks the heartbeats of the cores, and publishes their metrics. The simulator has none, because
+/// it has no real threads.
+struct Watch/*>CoreMonitor*/<'a> {
     process: &'a Process,
     watchdog: Watchdog,
-    observer: Observer,
+    observer/*>collector*/: Observer,
+    /// Derives the hints and the node's report from each interval's metrics.
     monitor: Monitor,
-    began: Instant,
+    began/*>started_at*/: Instant,
 }
 
 impl<'a> Watch<'a> {
     fn new(process: &'a Process, supervisor: &Supervisor<'_>) -> Self {
         let plan = supervisor.plan();
-        let began = Instant::now();
+        let started_at = Instant::now();
         Self {
             process,
-            watchdog: Watchdog::new(process.heartbeats(), began),
+            watchdog: Watchdog::new(process.heartbeats(), started_at),
             observer: Observer::new(plan.node.id, plan.node.cores),
             monitor: Monitor::new(plan.node.id.0),
-            began,
+            began: started_at,
         }
     }
 
-    /// Says which core is stuck, if one is.
-    fn look(&mut self, supervisor: &Supervisor<'_>) -> Option<String> {
+    /// Checks the heartbeats, and updates systemd, health and `/metrics`. Returns a message if a
+    /// core is stuck.
+    fn look/*>check_cores*/(&mut self, supervisor: &Supervisor<'_>) -> Option<String> {
         corelog_logging::log_due_repeats();
         let alive = self.watchdog.look(Instant::now());
         let stuck = alive.iter().position(|alive| !alive);
         self.process
             .systemd()
             .cores_are(stuck.map_or(Cores::Turning, |_| Cores::Stuck));
-        let why = stuck.map(|core| format!("core {core} makes no progress"));
-        let finding = why.clone().map(Finding::new);
+        let message = stuck.map(|core| format!("core {core} makes no progress"));
+        let finding = message.clone().map(Finding::new);
         supervisor
             .plan()
             .findings
@@ -85,15 +91,16 @@ impl<'a> Watch<'a> {
         self.process
             .board()
             .set_metrics(render(supervisor.stats(), &alive));
-        let figures = self.observer.look(self.began.elapsed());
-        self.show(figures);
-        why
+        let metrics = self.observer.look(self.began.elapsed());
+        self.show(metrics);
+        message
     }
 
-    fn show(&mut self, figures: Option<Figures>) {
-        let Some(figures) = figures else { return };
+    /// Publishes an interval's metrics, if any, to the HTTP listener. Logs hints that begin or end.
+    fn show/*>publish*/(&mut self, metrics: Option<Figures>) {
+        let Some(metrics) = metrics else { return };
         let second = self.began.elapsed().as_secs();
-        let (figures, report, changes) = self.monitor.observe(second, figures);
+        let (metrics, report, changes) = self.monitor.observe(second, metrics);
         for change in changes {
             match change {
                 HintChange::Began(hint) => tracing::warn!(hint = hint.kind, "{}", hint.message),
@@ -102,9 +109,9 @@ impl<'a> Watch<'a> {
                 }
             }
         }
-        let board = self.process.board();
-        board.desk().set_report(report, &figures.cluster);
-        board.desk().add_breakdown(self.observer.take_breakdown());
-        board.set_figures(figures);
+        let http_state = self.process.board();
+        http_state.desk().set_report(report, &metrics.cluster);
+        http_state.desk().add_breakdown(self.observer.take_breakdown());
+        http_state.set_figures(metrics);
     }
 }

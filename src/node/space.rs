@@ -1,4 +1,4 @@
-//! A start waits for space on the disk. Only a file system that can never suffice ends it.
+//! Makes startup wait for free disk space. It fails only if the whole file system is too small.
 
 use std::fmt::Display;
 use std::io;
@@ -13,12 +13,14 @@ use crate::data_dir::identity::is_placed;
 use crate::error::{Context, Error};
 use crate::host::checks::check_space;
 
-/// Between two tries of one write, and of a whole start.
-const WRITE_PAUSE: Duration = Duration::from_secs(1);
-const START_PAUSE: Duration = Duration::from_secs(3);
+/// The pause before a write is retried on a full disk.
+const WRITE_PAUSE/*>WRITE_RETRY_DELAY*/: Duration = Duration::from_secs(1);
+/// The pause before the whole startup is retried on a full disk.
+const START_PAUSE/*>RESTART_DELAY*/: Duration = Duration::from_secs(3);
 
-/// Repeats a write until the disk has room for it. Each try must write its whole file again.
-pub(crate) async fn repeat<T>(
+/// Retries a write while the disk is full. Each attempt must write its whole file again. `name` is
+/// the file's name for the log.
+pub(crate) async fn repeat/*>retry_write*/<T>(
     rt: &Runtime,
     name: &str,
     write: impl AsyncFn() -> io::Result<T>,
@@ -26,42 +28,43 @@ pub(crate) async fn repeat<T>(
     loop {
         match write().await {
             Err(error) if is_full(&error) => say(&format!("write {name}: {error}")),
-            done => return done,
+            result => return result,
         };
         rt.sleep(WRITE_PAUSE).await;
     }
 }
 
-/// The same for a step of the process that comes before the node.
-pub(crate) async fn repeat_step<T>(step: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+/// Retries a blocking step while the disk is full. It is for the steps before the node runs.
+pub(crate) async fn repeat_step/*>retry_while_disk_full*/<T>(step: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     loop {
         match step() {
             Err(error) if error.is_disk_full() => say(&error),
-            done => return done,
+            result => return result,
         };
         Runtime::housekeeping().sleep(WRITE_PAUSE).await;
     }
 }
 
-/// Names the write that has found no space, until the start is to be tried again.
-pub(crate) async fn pause(rt: &Runtime, board: &Board, error: &Error) {
-    board.set_unready(Some(say(error)));
+/// Reports a full disk to the log and to `/ready`, then sleeps for [`START_PAUSE`].
+pub(crate) async fn pause/*>pause_before_restart*/(rt: &Runtime, http_state: &Board, error: &Error) {
+    http_state.set_unready(Some(say(error)));
     rt.sleep(START_PAUSE).await;
 }
 
-/// Waits until the disk has room for a first start. A later start goes on with any disk, so that it can delete.
+/// Waits until the disk has enough free space for a first start. A later start doesn't wait, so
+/// that it can delete data.
 ///
 /// # Errors
-/// The whole file system is too small.
+/// If the whole file system is too small.
 pub(crate) async fn wait_for_first_start(
     rt: &Runtime,
-    board: &Board,
+    http_state: &Board,
     settings: &Settings,
     cores: u16,
 ) -> Result<(), Error> {
     while !is_placed(rt, &settings.data).await {
         let space = rt.space(&settings.data).await;
-        let space = space.context("look at the free space")?;
+        let space = space.context("query the free disk space")?;
         let Err(error) = check_space(settings, cores, space.free_bytes) else {
             break;
         };
@@ -71,14 +74,15 @@ pub(crate) async fn wait_for_first_start(
                 space.total_bytes >> 20
             )));
         }
-        board.set_unready(Some(say(&error)));
+        http_state.set_unready(Some(say(&error)));
         rt.sleep(WRITE_PAUSE).await;
     }
     Ok(())
 }
 
-fn say(reason: &dyn Display) -> String {
-    let words = format!("the start waits for space: {reason}");
-    tracing::warn!("{words}");
-    words
+/// Logs that startup waits for disk space, and returns that message.
+fn say/*>log_waiting*/(reason: &dyn Display) -> String {
+    let message = format!("the start waits for space: {reason}");
+    tracing::warn!("{message}");
+    message
 }

@@ -1,33 +1,35 @@
-//! When to warn that a certificate expires.
+//! Decides when to warn that a certificate expires.
 
 use corelog_base::TimestampMs;
 use corelog_tls::{Certificate, date};
 
-const WARN_BEFORE_MS_MAX: i64 = 30 * 24 * 3600 * 1000;
+/// A warning starts at most this long before a certificate expires.
+const WARN_BEFORE_MS_MAX/*>EXPIRY_WARNING_MS_MAX*/: i64 = 30 * 24 * 3600 * 1000;
 
-/// A sentence about the first of these certificates to expire; None if all have time left.
+/// Returns a warning about the certificate that expires first, or `None` if all have enough time
+/// left.
 ///
-/// Tools that renew certificates do so at two thirds of the lifetime at the latest. So a certificate of short life is
-/// only named in its last quarter.
-pub(super) fn warning<'a>(
-    all: impl Iterator<Item = &'a Certificate>,
+/// Renewal tools act at two thirds of the lifetime at the latest. So a short-lived certificate is
+/// only reported in the last quarter of its lifetime.
+pub(super) fn warning/*>expiry_warning*/<'a>(
+    certificates: impl Iterator<Item = &'a Certificate>,
     now: TimestampMs,
 ) -> Option<String> {
-    let mut soon: Vec<&Certificate> = all
-        .filter(|one| {
-            let lifetime_ms = one.not_after.0 - one.not_before.0;
-            one.not_after.0 - now.0 < WARN_BEFORE_MS_MAX.min(lifetime_ms / 4)
+    let mut expiring: Vec<&Certificate> = certificates
+        .filter(|certificate| {
+            let lifetime_ms = certificate.not_after.0 - certificate.not_before.0;
+            certificate.not_after.0 - now.0 < WARN_BEFORE_MS_MAX.min(lifetime_ms / 4)
         })
         .collect();
-    soon.sort_by_key(|one| (one.not_after, &one.subject));
-    soon.dedup();
-    let first = soon.first()?;
+    expiring.sort_by_key(|certificate| (certificate.not_after, &certificate.subject));
+    expiring.dedup();
+    let first = expiring.first()?;
     let verb = if first.not_after < now {
         "expired"
     } else {
         "expires"
     };
-    let more = match soon.len() - 1 {
+    let more = match expiring.len() - 1 {
         0 => String::new(),
         count => format!(", and {count} more soon after it"),
     };
@@ -38,11 +40,12 @@ pub(super) fn warning<'a>(
     ))
 }
 
-/// Without the authorities that have a successor of the same name: a trust store keeps both for a while.
+/// Skips each authority that has a successor with the same subject. A trust store keeps both for a
+/// while.
 pub(super) fn without_renewed(trusted: &[Certificate]) -> impl Iterator<Item = &Certificate> {
-    trusted.iter().filter(|one| {
-        let succeeds =
-            |other: &Certificate| other.subject == one.subject && other.not_after > one.not_after;
-        !trusted.iter().any(succeeds)
+    trusted.iter().filter(|certificate| {
+        let is_successor =
+            |other: &Certificate| other.subject == certificate.subject && other.not_after > certificate.not_after;
+        !trusted.iter().any(is_successor)
     })
 }

@@ -1,7 +1,8 @@
-//! The certificates of a running node: read at the start, read again when their files change, and watched for expiry.
+//! Loads the node's certificates, reloads them when their files change, and warns before they
+//! expire.
 //!
-//! It runs on the housekeeping thread, and leaves files to other threads once the node answers HTTP. It never issues a
-//! certificate.
+//! This module runs on the housekeeping thread. Once the node serves HTTP, other threads do the
+//! file I/O. It never issues a certificate.
 
 mod expiry;
 mod source;

@@ -1,4 +1,4 @@
-//! The files behind one listener's TLS.
+//! Loads and reloads the key store and trust store of one listener.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -12,34 +12,42 @@ use corelog_tls::{Acceptor, ClientAuth, Identity, ServerOptions, Stores, Trust};
 use crate::config::protocols::{Endpoint, ListenerKind};
 use crate::config::tls::TlsConfig;
 
-/// Of each file: its inode, its length and the time of its last change. None if it is missing. Links are followed,
-/// because Kubernetes renews a secret by turning one.
-type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
+/// The inode, length and ctime (seconds, nanoseconds) of each file, to detect changes. `None` for a
+/// missing file. Symbolic links are followed, because Kubernetes renews a secret by swapping one.
+type Stamps/*>FileStamps*/ = Vec<Option<(u64, u64, i64, i64)>>;
 
-/// A warning names so many certificates of a trust store, and counts the others.
-const SUBJECTS_TOLD_MAX: usize = 5;
+/// How many certificates of a trust store a warning names. It only counts the others.
+const SUBJECTS_TOLD_MAX/*>LISTED_SUBJECTS_MAX*/: usize = 5;
 
-pub(super) struct Source {
-    /// None for the node's own files, which are only watched for expiry.
+/// The TLS files of one listener or of the node itself, and what was last loaded from them.
+pub(super) struct Source/*>CertificateSource*/ {
+    /// The listener that uses the files. `None` for the node's own files, which are only watched
+    /// for expiry.
     pub(super) listener: Option<Endpoint>,
     config: TlsConfig,
-    /// The cluster's authority, where a node's key passes beside the clients' certificates.
-    nodes: Stores,
-    /// The node issues the certificate itself. It is replaced by one rename, and renewed if it has expired.
-    is_own: bool,
+    /// The cluster's authority, if the listener accepts node certificates as well as client
+    /// certificates.
+    nodes/*>node_trust*/: Stores,
+    /// Whether the node issues the certificate itself. The node replaces that file atomically, and
+    /// renews the certificate if it has expired.
+    is_own/*>is_node_issued*/: bool,
+    /// The listener's TLS acceptor. Each successful load replaces its configuration.
     acceptor: Acceptor,
-    /// At the last look.
-    seen: Stamps,
-    /// When the files were last read, with or without success.
-    tried: Option<Stamps>,
+    /// The state of the files at the last poll.
+    seen/*>polled_stamps*/: Stamps,
+    /// The state of the files at the last load, whether or not it succeeded.
+    tried/*>loaded_stamps*/: Option<Stamps>,
+    /// The key and certificate chain in use. `None` before the first successful load.
     pub(super) identity: Option<Identity>,
+    /// The trusted certificates in use. `None` if clients are not asked for certificates.
     pub(super) trust: Option<Trust>,
-    /// Why the files are not the ones in use.
-    pub(super) failure: Option<corelog_tls::Error>,
+    /// The error of the last load. The previous certificate stays in use.
+    pub(super) failure/*>load_error*/: Option<corelog_tls::Error>,
 }
 
 impl Endpoint {
-    /// Its name in the log, the metrics and the audit log. One that was given none is not called PLAINTEXT there.
+    /// Returns the listener's name for the log, the metrics and the audit log. An unnamed listener
+    /// is not called PLAINTEXT there.
     pub(super) fn label(&self) -> String {
         match self.kind {
             ListenerKind::Kafka => self.protocol.label(&self.name).to_owned(),
@@ -49,44 +57,46 @@ impl Endpoint {
 }
 
 impl Source {
-    /// `node` has the node's own files, if there are any.
-    pub(super) fn of_listener(
+    /// Creates the source of a listener, and the TLS handle that the source keeps current.
+    /// `node_stores` are the node's own files, which stand in for stores that `config` doesn't
+    /// name.
+    pub(super) fn of_listener/*>for_listener*/(
         endpoint: &Endpoint,
         mut config: TlsConfig,
-        node: Option<&Stores>,
+        node_stores: Option<&Stores>,
     ) -> (Self, ListenerTls) {
-        let asked = config.client_auth;
-        let passed =
-            node.filter(|_| asked != ClientAuth::None && endpoint.kind != ListenerKind::Http);
-        let names =
-            (asked != ClientAuth::None && !endpoint.protocol.has_sasl()).then(|| ClientNames {
+        let client_auth = config.client_auth;
+        let accepted_nodes =
+            node_stores.filter(|_| client_auth != ClientAuth::None && endpoint.kind != ListenerKind::Http);
+        let certificate_auth =
+            (client_auth != ClientAuth::None && !endpoint.protocol.has_sasl()).then(|| ClientNames {
                 rules: config.rules.clone(),
-                is_required: asked == ClientAuth::Required,
-                passes_nodes: passed.is_some(),
+                is_required: client_auth == ClientAuth::Required,
+                passes_nodes: accepted_nodes.is_some(),
             });
-        let is_own = !config.stores.names_identity();
-        if let Some(node) = node {
-            if is_own {
-                config.stores.keystore.clone_from(&node.keystore);
+        let is_node_issued = !config.stores.names_identity();
+        if let Some(node_stores) = node_stores {
+            if is_node_issued {
+                config.stores.keystore.clone_from(&node_stores.keystore);
             }
-            if !config.stores.names_trust() || asked == ClientAuth::None {
-                config.stores.truststore.clone_from(&node.truststore);
+            if !config.stores.names_trust() || client_auth == ClientAuth::None {
+                config.stores.truststore.clone_from(&node_stores.truststore);
                 config.stores.trusted = None;
             }
         }
-        config.client_auth = match (asked, endpoint.kind) {
-            // Probes have no certificate. Other requests without one are refused later.
-            (ClientAuth::Required, ListenerKind::Http) if names.is_some() => ClientAuth::Requested,
-            (_, ListenerKind::Http) => asked,
-            // A node's key stands for a login. The login checks whose key it is.
-            (ClientAuth::None, _) if endpoint.protocol.has_sasl() && node.is_some() => {
+        config.client_auth = match (client_auth, endpoint.kind) {
+            // Health probes have no certificate. Other requests without one are rejected later.
+            (ClientAuth::Required, ListenerKind::Http) if certificate_auth.is_some() => ClientAuth::Requested,
+            (_, ListenerKind::Http) => client_auth,
+            // A node's certificate replaces a SASL login. The login code checks whose it is.
+            (ClientAuth::None, _) if endpoint.protocol.has_sasl() && node_stores.is_some() => {
                 ClientAuth::Unchecked
             }
-            _ => asked,
+            _ => client_auth,
         };
-        let mut source = Self::new(Some(endpoint.clone()), config, is_own);
-        source.nodes.truststore = passed.and_then(|node| node.truststore.clone());
-        let tls = ListenerTls::new(&endpoint.label(), source.acceptor.clone(), names);
+        let mut source = Self::new(Some(endpoint.clone()), config, is_node_issued);
+        source.nodes.truststore = accepted_nodes.and_then(|node_stores| node_stores.truststore.clone());
+        let tls = ListenerTls::new(&endpoint.label(), source.acceptor.clone(), certificate_auth);
         if endpoint.takes_plaintext {
             (source, tls.or_plaintext())
         } else {
@@ -94,22 +104,23 @@ impl Source {
         }
     }
 
-    pub(super) fn of_node(stores: Stores) -> Self {
+    /// Creates the source for the node's own certificate and the cluster's authority.
+    pub(super) fn of_node/*>for_node*/(stores: Stores) -> Self {
         let config = TlsConfig {
             stores,
-            // So the authority is read too.
+            // This makes a load keep the authority too.
             client_auth: ClientAuth::Required,
             ..TlsConfig::default()
         };
         Self::new(None, config, true)
     }
 
-    fn new(listener: Option<Endpoint>, config: TlsConfig, is_own: bool) -> Self {
+    fn new(listener: Option<Endpoint>, config: TlsConfig, is_node_issued: bool) -> Self {
         Self {
             listener,
             config,
             nodes: Stores::default(),
-            is_own,
+            is_own: is_node_issued,
             acceptor: Acceptor::pending(),
             seen: Vec::new(),
             tried: None,
@@ -119,12 +130,13 @@ impl Source {
         }
     }
 
-    pub(super) fn is_own(&self) -> bool {
+    /// Returns whether the node issues this certificate itself.
+    pub(super) fn is_own/*>is_node_issued*/(&self) -> bool {
         self.is_own
     }
 
-    /// A warning if a client may be able to sign certificates for other names.
-    pub(super) fn doubt_of_trust(&self) -> Option<String> {
+    /// Returns a warning if a trusted client may be able to sign certificates for other users.
+    pub(super) fn doubt_of_trust/*>trust_store_warning*/(&self) -> Option<String> {
         let checks_clients =
             self.listener.is_some() && self.config.client_auth != ClientAuth::Unchecked;
         let mut subjects = self
@@ -145,7 +157,7 @@ impl Source {
         })
     }
 
-    /// The files that hold a key or a password.
+    /// Returns the files that hold a private key or a password.
     pub(super) fn secret_files(&self) -> impl Iterator<Item = &Path> {
         let stores = &self.config.stores;
         let key = stores.key_file.as_deref();
@@ -154,37 +166,39 @@ impl Source {
             .chain(self.config.password_files.values().map(AsRef::as_ref))
     }
 
-    /// Reads the files if they have changed, and then stayed as they are since the last look: a chain or a bundle that
-    /// is half written may be a valid file. Returns whether it has read them.
-    pub(super) fn look(&mut self, now: TimestampMs) -> bool {
+    /// Reloads the files if they have changed and then stayed the same for one poll. The wait is
+    /// needed because a half-written chain or bundle may be a valid file. Returns whether it tried
+    /// to load them.
+    pub(super) fn look/*>reload_if_changed*/(&mut self, now: TimestampMs) -> bool {
         let stamps = self.stamps();
-        let is_settled = std::mem::replace(&mut self.seen, stamps) == self.seen || self.is_own;
+        let is_stable = std::mem::replace(&mut self.seen, stamps) == self.seen || self.is_own;
         // A certificate from a host whose clock is ahead becomes valid without a change.
-        let waits = self
+        let may_become_valid = self
             .failure
             .as_ref()
-            .is_some_and(|why| why.kind() == corelog_tls::ErrorKind::Expired);
-        let is_due = is_settled && (waits || self.tried.as_ref() != Some(&self.seen));
+            .is_some_and(|error| error.kind() == corelog_tls::ErrorKind::Expired);
+        let is_due = is_stable && (may_become_valid || self.tried.as_ref() != Some(&self.seen));
         if is_due {
             self.load(now);
         }
         is_due
     }
 
-    /// Reads the files. After a failure, the listener keeps what it has.
+    /// Loads the files, and records any error. After an error, the listener keeps its certificate.
     pub(super) fn load(&mut self, now: TimestampMs) {
         self.tried = Some(self.stamps());
         self.failure = self.replace(now).err();
     }
 
-    fn replace(&mut self, now: TimestampMs) -> Result<(), corelog_tls::Error> {
+    /// Reads the password files and stores, and installs the result in the acceptor.
+    fn replace/*>try_load*/(&mut self, now: TimestampMs) -> Result<(), corelog_tls::Error> {
         use corelog_tls::{Error, ErrorKind};
         let mut stores = self.config.stores.clone();
         for (key, path) in &self.config.password_files {
-            let unreadable = |why| {
+            let unreadable = |error| {
                 Error::new(
                     ErrorKind::Unreadable,
-                    format!("read {}: {why}", path.display()),
+                    format!("read {}: {error}", path.display()),
                 )
             };
             let text = read_saved_text(path).map_err(unreadable)?;
@@ -215,7 +229,8 @@ impl Source {
         Ok(())
     }
 
-    fn stamps(&self) -> Stamps {
+    /// Reads the current state of all stores and password files.
+    fn stamps/*>read_stamps*/(&self) -> Stamps {
         let files = self
             .config
             .stores

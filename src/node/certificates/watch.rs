@@ -1,4 +1,5 @@
-//! All certificates of a node, and what the log, the metrics and the cluster's health say about them.
+//! Watches all certificates of a node, and reports on them to the log, the metrics and the
+//! cluster's health.
 
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
@@ -17,64 +18,73 @@ use crate::cores::findings::Reporter;
 use crate::data_dir::blocking::on_disk;
 use crate::error::Error;
 
-const EXPIRES: FindingKind = FindingKind::warning("certificate_expires");
-const NOT_RELOADED: FindingKind = FindingKind::warning("certificate_not_reloaded");
+/// The health warning that a certificate expires soon, or has expired.
+const EXPIRES/*>CERTIFICATE_EXPIRES*/: FindingKind = FindingKind::warning("certificate_expires");
+/// The health warning that changed TLS files could not be loaded.
+const NOT_RELOADED/*>CERTIFICATE_NOT_RELOADED*/: FindingKind = FindingKind::warning("certificate_not_reloaded");
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the TLS files are checked for changes.
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_secs(1);
+/// The mode bit that lets every user read a file.
+const WORLD_READABLE: u32 = 0o004;
 
-pub(crate) struct Certificates {
+/// Reloads the TLS files of all listeners when they change, and warns of expiring certificates.
+pub(crate) struct Certificates/*>CertificateWatcher*/ {
     sources: Vec<Source>,
-    /// Of the certificate that the node issues itself.
-    own_lifetime: Duration,
-    /// What the health has been told of [`EXPIRES`] and [`NOT_RELOADED`].
-    told: [Option<String>; 2],
+    /// The configured lifetime of the certificate that the node issues itself.
+    own_lifetime/*>node_certificate_lifetime*/: Duration,
+    /// The messages last reported for [`EXPIRES`] and [`NOT_RELOADED`], in this order.
+    told/*>reported*/: [Option<String>; 2],
 }
 
 impl Certificates {
-    /// Reads all files, and gives `settings` the TLS of each listener. The node's own files may still be missing. It
-    /// blocks.
+    /// Loads all TLS files, and stores each listener's TLS handle in `settings`. The node's own
+    /// files may still be missing. It blocks on file I/O.
     ///
     /// # Errors
-    /// A line for each fault.
+    /// If a file can't be used. The message has one line per error.
     pub(crate) fn load(settings: &mut Settings) -> Result<Self, Error> {
-        let node = settings.node_stores();
+        let node_stores = settings.node_stores();
         let mut sources = Vec::new();
         let mut listeners = TlsListeners::default();
         for (endpoint, config) in settings.tls_configs() {
-            let (source, tls) = Source::of_listener(&endpoint, config, node.as_ref());
+            let (source, tls) = Source::of_listener(&endpoint, config, node_stores.as_ref());
             sources.push(source);
             listeners.insert(&endpoint, tls);
         }
-        let absent = node
+        // The start creates the node's own files later, so errors that they are missing are
+        // ignored.
+        let ignored_prefixes = node_stores
             .iter()
-            .flat_map(|node| node.files())
+            .flat_map(|node_stores| node_stores.files())
             .filter(|path| !path.exists());
-        let absent: Vec<String> = absent
+        let ignored_prefixes: Vec<String> = ignored_prefixes
             .map(|path| format!("read {}:", path.display()))
             .collect();
-        sources.extend(node.map(Source::of_node));
+        sources.extend(node_stores.map(Source::of_node));
         sources.iter_mut().for_each(|source| source.load(now()));
         let certificates = Self {
             sources,
             own_lifetime: settings.security.certificate_lifetime,
             told: [None, None],
         };
-        let mut wrong = certificates.failures();
-        wrong.retain(|line| !absent.iter().any(|start| line.starts_with(start)));
-        if !wrong.is_empty() {
-            return Err(wrong.join("\n").into());
+        let mut errors = certificates.failures();
+        errors.retain(|line| !ignored_prefixes.iter().any(|prefix| line.starts_with(prefix)));
+        if !errors.is_empty() {
+            return Err(errors.join("\n").into());
         }
         settings.start_tls(listeners);
         Ok(certificates)
     }
 
-    /// What works, and is probably not meant: a sentence each. It blocks.
-    pub(crate) fn doubts(&self, settings: &Settings) -> Vec<String> {
+    /// Returns a warning for each part of the TLS setup that works but is probably a mistake. It
+    /// blocks on file I/O.
+    pub(crate) fn doubts/*>configuration_warnings*/(&self, settings: &Settings) -> Vec<String> {
         let kafka = settings.listeners().unwrap_or_default().into_iter();
-        let mut told: Vec<(String, String)> = kafka.map(|one| (one.name, one.host)).collect();
+        let mut advertised: Vec<(String, String)> = kafka.map(|listener| (listener.name, listener.host)).collect();
         let native = settings.native_listen().ok().flatten();
-        told.extend(native.map(|at| (NATIVE.to_owned(), settings.native_host(at))));
-        let mut doubts: Vec<String> = self
+        advertised.extend(native.map(|address| (NATIVE.to_owned(), settings.native_host(address))));
+        let mut warnings: Vec<String> = self
             .sources
             .iter()
             .filter_map(Source::doubt_of_trust)
@@ -83,35 +93,36 @@ impl Certificates {
             let (Some(listener), Some(identity)) = (&source.listener, &source.identity) else {
                 continue;
             };
-            let hosts = told.iter().filter(|(name, _)| *name == listener.name);
-            doubts.extend(hosts.filter(|(_, host)| !identity.names(host)).map(|(_, host)| {
+            let hosts = advertised.iter().filter(|(name, _)| *name == listener.name);
+            warnings.extend(hosts.filter(|(_, host)| !identity.names(host)).map(|(_, host)| {
                 format!(
                     "clients are told {host}, which the certificate of {} does not name: add it to the \
                      subjectAltName, or advertise one of its names",
                     identity.certificate().subject
                 )
             }));
-            let open = source
+            let world_readable = source
                 .secret_files()
-                .filter(|path| path.metadata().is_ok_and(|file| file.mode() & 0o004 != 0));
-            doubts.extend(open.map(|path| {
+                .filter(|path| path.metadata().is_ok_and(|file| file.mode() & WORLD_READABLE != 0));
+            warnings.extend(world_readable.map(|path| {
                 let path = path.display();
                 format!("every user of this host can read the secret in {path}: chmod 600 {path}")
             }));
         }
         for (_, config) in settings.tls_configs() {
-            doubts.extend(config.rules.doubts());
+            warnings.extend(config.rules.doubts());
         }
-        doubts.sort();
-        doubts.dedup();
-        doubts
+        warnings.sort();
+        warnings.dedup();
+        warnings
     }
 
-    /// Reads the node's own files again, which the start has renewed. Then it watches all files until the process ends.
+    /// Reloads the node's own files, which the start has renewed. Then spawns a task that watches
+    /// all files until the process ends.
     ///
     /// # Errors
-    /// A listener is still without a certificate.
-    pub(crate) async fn watch(
+    /// If a listener still has no certificate.
+    pub(crate) async fn watch/*>start*/(
         mut self,
         settings: &Settings,
         findings: Reporter,
@@ -121,14 +132,14 @@ impl Certificates {
         }
         let settings = settings.clone();
         self = on_disk(move || {
-            let own = self
+            let outdated = self
                 .sources
                 .iter_mut()
                 .filter(|source| source.is_own() || source.identity.is_none());
-            own.for_each(|source| source.load(now()));
+            outdated.for_each(|source| source.load(now()));
             self.doubts(&settings)
                 .iter()
-                .for_each(|doubt| tracing::warn!("{doubt}"));
+                .for_each(|message| tracing::warn!("{message}"));
             self
         })
         .await;
@@ -137,8 +148,8 @@ impl Certificates {
         }
         tokio::spawn(async move {
             loop {
-                for (kind, why) in self.news(now()) {
-                    findings.put(kind, Subject::Node, why.map(Finding::new));
+                for (kind, message) in self.news(now()) {
+                    findings.put(kind, Subject::Node, message.map(Finding::new));
                 }
                 tokio::time::sleep(LOOK_EVERY).await;
                 self = on_disk(move || {
@@ -151,7 +162,8 @@ impl Certificates {
         Ok(())
     }
 
-    pub(super) fn look(&mut self, now: TimestampMs) {
+    /// Reloads the files that have changed, and logs each reloaded certificate.
+    pub(super) fn look/*>reload_changed*/(&mut self, now: TimestampMs) {
         for source in &mut self.sources {
             if source.look(now)
                 && let (Some(listener), Some(identity), None) =
@@ -166,23 +178,24 @@ impl Certificates {
                     expires,
                     "reloaded the certificate"
                 );
-                if let Some(doubt) = source.doubt_of_trust() {
-                    tracing::warn!("{doubt}");
+                if let Some(message) = source.doubt_of_trust() {
+                    tracing::warn!("{message}");
                 }
             }
         }
     }
 
-    /// The findings that have changed. Each is logged once.
-    pub(super) fn news(&mut self, now: TimestampMs) -> Vec<(FindingKind, Option<String>)> {
+    /// Updates the expiry metrics, and returns the health findings that have changed since the last
+    /// call. A message of `None` clears its finding. Each new message is logged once.
+    pub(super) fn news/*>update_findings*/(&mut self, now: TimestampMs) -> Vec<(FindingKind, Option<String>)> {
         for source in &self.sources {
             if let (Some(listener), Some(identity)) = (&source.listener, &source.identity) {
                 let label = listener.label();
-                let own = identity.certificate();
-                let from = own.not_before.0 / 1000;
-                let until = own.not_after.0 / 1000;
+                let certificate = identity.certificate();
+                let from = certificate.not_before.0 / 1000;
+                let until = certificate.not_after.0 / 1000;
                 CERTIFICATE_EXPIRY.set(&label, until as f64);
-                // The node's certificate is backdated.
+                // The node's certificate is backdated, so its dates overstate its lifetime.
                 let lifetime = if source.is_own() {
                     self.own_lifetime.as_secs_f64()
                 } else {
@@ -193,59 +206,61 @@ impl Certificates {
         }
         let expires = self.expiring(now);
         let failure = self.failures().into_iter().next();
-        let failure = failure.map(|why| format!("the old certificate stays in use: {why}"));
-        let mut news = Vec::new();
-        for ((kind, why), told) in [(EXPIRES, expires), (NOT_RELOADED, failure)]
+        let failure = failure.map(|message| format!("the old certificate stays in use: {message}"));
+        let mut changes = Vec::new();
+        for ((kind, message), reported) in [(EXPIRES, expires), (NOT_RELOADED, failure)]
             .into_iter()
             .zip(&mut self.told)
         {
-            if *told != why {
-                why.iter().for_each(|why| tracing::warn!("{why}"));
-                told.clone_from(&why);
-                news.push((kind, why));
+            if *reported != message {
+                message.iter().for_each(|message| tracing::warn!("{message}"));
+                reported.clone_from(&message);
+                changes.push((kind, message));
             }
         }
-        news
+        changes
     }
 
-    /// The certificates that expire soon. The remedy depends on who has issued them.
-    fn expiring(&self, now: TimestampMs) -> Option<String> {
-        let [mut own, mut authorities, mut files]: [Vec<&Certificate>; 3] = Default::default();
+    /// Describes the certificates that expire soon, if any. The remedy depends on their issuer.
+    fn expiring/*>expiry_message*/(&self, now: TimestampMs) -> Option<String> {
+        let mut node_issued: Vec<&Certificate> = Vec::new();
+        let mut authorities: Vec<&Certificate> = Vec::new();
+        let mut provided: Vec<&Certificate> = Vec::new();
         for source in &self.sources {
             match &source.identity {
-                Some(identity) if source.is_own() => own.push(identity.certificate()),
-                Some(identity) => files.extend(identity.certificates()),
+                Some(identity) if source.is_own() => node_issued.push(identity.certificate()),
+                Some(identity) => provided.extend(identity.certificates()),
                 None => {}
             }
             let trusted = source.trust.iter().map(|trust| trust.certificates());
             match source.listener {
                 None => authorities.extend(trusted.flat_map(without_renewed)),
-                Some(_) => files.extend(trusted.flat_map(without_renewed)),
+                Some(_) => provided.extend(trusted.flat_map(without_renewed)),
             }
         }
-        files.retain(|one| !authorities.contains(one));
-        // The node's certificate is backdated, so its dates don't tell when a renewal is overdue.
+        provided.retain(|certificate| !authorities.contains(certificate));
+        // The node's certificate is backdated, so its dates don't show when a renewal is overdue.
         let quarter_ms = i64::try_from(self.own_lifetime.as_millis() / 4).unwrap_or(i64::MAX);
-        own.retain(|one| one.not_after.0 - now.0 < quarter_ms);
+        node_issued.retain(|certificate| certificate.not_after.0 - now.0 < quarter_ms);
         let remedies = [
             (
-                own,
+                node_issued,
                 "the node should have renewed it by now; see its log, and check its clock",
             ),
             (
                 authorities,
                 "make a new authority with `corelog security authority`",
             ),
-            (files, "replace its file; no restart is needed"),
+            (provided, "replace its file; no restart is needed"),
         ];
-        let sentences = remedies.into_iter().filter_map(|(all, remedy)| {
-            Some(format!("{}: {remedy}", warning(all.into_iter(), now)?))
+        let sentences = remedies.into_iter().filter_map(|(certificates, remedy)| {
+            Some(format!("{}: {remedy}", warning(certificates.into_iter(), now)?))
         });
         sentences.reduce(|first, next| format!("{first}. Also, {next}"))
     }
 
-    /// Listeners share their files, so each line stands once.
-    fn failures(&self) -> Vec<String> {
+    /// Returns the errors of the last loads. Duplicates are removed, because listeners share files.
+    fn failures/*>load_errors*/(&self) -> Vec<String> {
         let failures = self
             .sources
             .iter()

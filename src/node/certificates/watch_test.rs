@@ -17,13 +17,15 @@ fn in_days(days: i64) -> TimestampMs {
     TimestampMs(now().0 + days * DAY_MS)
 }
 
+/// Returns a PEM key store whose certificate expires in `days` days.
 fn key_store(name: &str, days: i64) -> String {
     TestAuthority::new("root")
         .issue_until(name, &["127.0.0.1"], in_days(days))
         .pem()
 }
 
-fn settings(dir: &Path, text: &str) -> (Settings, PathBuf) {
+/// Writes `text` as a key store, and returns settings that use it, with the store's path.
+fn settings/*>tls_settings*/(dir: &Path, text: &str) -> (Settings, PathBuf) {
     let mut settings = Settings::default();
     let path = dir.join("broker.pem");
     fs::write(&path, text).unwrap();
@@ -34,15 +36,15 @@ fn settings(dir: &Path, text: &str) -> (Settings, PathBuf) {
     (settings, path)
 }
 
-/// What the health is told after a look, as `kind: why`, or the kind alone if it has ended.
-fn look(certificates: &mut Certificates, now: TimestampMs) -> String {
+/// Polls once, and returns the changed findings: `kind: message`, or the kind alone if cleared.
+fn look/*>poll*/(certificates: &mut Certificates, now: TimestampMs) -> String {
     certificates.look(now);
-    let news = certificates.news(now).into_iter();
-    let lines = news.map(|(kind, why)| {
+    let changes = certificates.news(now).into_iter();
+    let lines = changes.map(|(kind, message)| {
         format!(
             "{}{}",
             kind.name(),
-            why.map_or(String::new(), |why| format!(": {why}"))
+            message.map_or(String::new(), |message| format!(": {message}"))
         )
     });
     lines.collect::<Vec<_>>().join("\n")
@@ -60,17 +62,17 @@ fn a_bad_file_keeps_the_old_certificate_and_a_good_one_ends_the_warnings() {
             .starts_with("certificate_expires: the certificate of CN=old expires on 20")
     );
     let new = key_store("new", 400);
-    for (bad, why) in [
+    for (bad, expected) in [
         (&new[..new.len() - 40], "cut short"),
         (&key_store("older", -1), "CN=older expired"),
     ] {
         fs::write(&path, bad).unwrap();
         // The writer may not be done.
         assert_eq!(look(certificates, late), "");
-        let told = look(certificates, late);
+        let findings = look(certificates, late);
         assert!(
-            told.starts_with("certificate_not_reloaded: ") && told.contains(why),
-            "{told}"
+            findings.starts_with("certificate_not_reloaded: ") && findings.contains(expected),
+            "{findings}"
         );
         assert_eq!(look(certificates, late), "");
     }
@@ -85,13 +87,13 @@ fn a_bad_file_keeps_the_old_certificate_and_a_good_one_ends_the_warnings() {
 #[test]
 fn a_file_that_cannot_be_used_stops_the_start() {
     let dir = tempfile::tempdir().unwrap();
-    for (text, why) in [
+    for (text, expected) in [
         (key_store("old", -1), "expired on"),
         (String::new(), "broker.pem: it is empty"),
     ] {
         let (mut settings, _) = settings(dir.path(), &text);
-        let wrong = Certificates::load(&mut settings).err().unwrap().to_string();
-        assert!(wrong.contains(why) && wrong.lines().count() == 1, "{wrong}");
+        let error = Certificates::load(&mut settings).err().unwrap().to_string();
+        assert!(error.contains(expected) && error.lines().count() == 1, "{error}");
         assert!(settings.tls_listeners().is_err());
     }
 }
@@ -117,7 +119,7 @@ fn a_password_is_read_from_its_file() {
 }
 
 #[test]
-fn a_readable_key_and_a_host_that_is_not_named_are_told() {
+fn a_readable_key_and_a_host_that_is_not_named_are_told/*>a_readable_key_and_a_host_that_is_not_named_are_reported*/() {
     let dir = tempfile::tempdir().unwrap();
     let (mut settings, path) = settings(dir.path(), &key_store("broker", 400));
     let certificates = Certificates::load(&mut settings).unwrap();
@@ -125,10 +127,10 @@ fn a_readable_key_and_a_host_that_is_not_named_are_told() {
     assert_eq!(certificates.doubts(&settings), [""; 0]);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
     settings.set("kafka.advertise", "other:1").unwrap();
-    let doubts = certificates.doubts(&settings);
+    let warnings = certificates.doubts(&settings);
     assert!(
-        doubts.len() == 2 && doubts[0].contains("told other") && doubts[1].contains("chmod 600"),
-        "{doubts:?}"
+        warnings.len() == 2 && warnings[0].contains("told other") && warnings[1].contains("chmod 600"),
+        "{warnings:?}"
     );
 }
 
@@ -136,17 +138,17 @@ fn a_readable_key_and_a_host_that_is_not_named_are_told() {
 fn a_certificate_of_short_life_is_named_in_its_last_quarter() {
     let issued = TestAuthority::new("root").issue_until("short", &[], TimestampMs(4 * DAY_MS));
     let identity = issued.identity();
-    let at = |ms| warning(identity.certificates().iter(), TimestampMs(ms));
-    assert_eq!(at(3 * DAY_MS), None);
+    let warning_at = |ms| warning(identity.certificates().iter(), TimestampMs(ms));
+    assert_eq!(warning_at(3 * DAY_MS), None);
     assert_eq!(
-        at(3 * DAY_MS + 1).unwrap(),
+        warning_at(3 * DAY_MS + 1).unwrap(),
         "the certificate of CN=short expires on 1970-01-05 00:00:00 UTC"
     );
-    assert!(at(5 * DAY_MS).unwrap().contains("expired"));
+    assert!(warning_at(5 * DAY_MS).unwrap().contains("expired"));
 }
 
 #[test]
-fn nobody_is_told_to_replace_the_files_that_the_node_writes() {
+fn nobody_is_told_to_replace_the_files_that_the_node_writes/*>no_warning_advises_replacing_the_files_that_the_node_writes*/() {
     let temp = tempfile::tempdir().unwrap();
     let dir = Directory::at(temp.path());
     let mut settings = Settings::default();
@@ -158,11 +160,11 @@ fn nobody_is_told_to_replace_the_files_that_the_node_writes() {
     settings.set("security.certificate_seconds", "8d").unwrap();
     let mut certificates = Certificates::load(&mut settings).unwrap();
     assert_eq!(look(&mut certificates, in_days(5)), "");
-    for (at, remedy) in [
+    for (time, remedy) in [
         (in_days(7), "should have renewed"),
         (authority.anchor().not_after(), "security authority"),
     ] {
-        let told = look(&mut certificates, at);
-        assert!(told.contains(remedy) && !told.contains("replace"), "{told}");
+        let findings = look(&mut certificates, time);
+        assert!(findings.contains(remedy) && !findings.contains("replace"), "{findings}");
     }
 }

@@ -1,15 +1,18 @@
-//! The channel by which the housekeeping thread tells `corelog cluster health` something.
+//! The channel that carries health findings from the housekeeping thread to core 0, for
+//! `corelog cluster health`.
 
 use corelog_broker::{Broker, Finding, FindingKind, Subject};
 
-/// Changes that wait for core 0. They gather while it starts or hangs.
-const CHANGES_MAX: usize = 1024;
+/// How many changes can wait for core 0. They accumulate while it starts or hangs.
+const CHANGES_MAX/*>QUEUED_CHANGES_MAX*/: usize = 1024;
 
-type Change = (FindingKind, Subject, Option<Finding>);
+/// Sets the finding of this kind and subject, or clears it with `None`.
+type Change/*>FindingChange*/ = (FindingKind, Subject, Option<Finding>);
 
-/// Clones share the channel. Findings may be put before the cores run.
+/// Sends health findings to core 0. Findings may be sent before the cores run. Clones share the
+/// channel.
 #[derive(Clone)]
-pub(crate) struct Reporter {
+pub(crate) struct Reporter/*>FindingReporter*/ {
     sender: flume::Sender<Change>,
     receiver: flume::Receiver<Change>,
 }
@@ -20,22 +23,23 @@ impl Reporter {
         Self { sender, receiver }
     }
 
-    /// Sets a finding of this node, or clears it if there is none. It never waits: the oldest change makes room.
+    /// Sets a finding of this node, or clears it if `finding` is `None`. It never waits: if the
+    /// channel is full, the oldest change is dropped.
     pub(crate) fn put(&self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
         let mut change = (kind, subject, finding);
-        while let Err(flume::TrySendError::Full(back)) = self.sender.try_send(change) {
+        while let Err(flume::TrySendError::Full(rejected)) = self.sender.try_send(change) {
             drop(self.receiver.try_recv());
-            change = back;
+            change = rejected;
         }
     }
 
-    /// Runs on core 0 until it ends.
-    pub(crate) fn forward(&self, broker: &Broker) {
+    /// Spawns the task on core 0 that passes the queued changes to the broker.
+    pub(crate) fn forward/*>spawn_forwarder*/(&self, broker: &Broker) {
         let changes = self.receiver.clone();
-        let told = broker.clone();
+        let task_broker = broker.clone();
         broker.runtime().spawn(async move {
             while let Ok((kind, subject, finding)) = changes.recv_async().await {
-                told.put_finding(kind, subject, finding);
+                task_broker.put_finding(kind, subject, finding);
             }
         });
     }

@@ -1,5 +1,5 @@
-//! The metrics that each core counts itself, as Prometheus' text. Their names and labels are released. All others are
-//! in the table of `corelog_metrics`.
+//! Renders the per-core metrics in Prometheus' text format. Their names and labels are released.
+//! All other metrics are in the table of `corelog_metrics`.
 
 use std::fmt::Write;
 
@@ -7,126 +7,133 @@ use corelog_metrics::prometheus::{Description, Kind, described};
 
 use crate::cores::stages::CoreStats;
 
-type Value = fn(&CoreStats) -> u64;
+/// Extracts a metric's value from a core's statistics.
+type Value/*>ValueGetter*/ = fn(&CoreStats) -> u64;
 
-/// A figure: its name, what it means, whether it only grows, and where it is found.
-struct Metric {
+/// The definition of a metric that has one series per core.
+struct CoreMetric {
+    /// The name without the prefix `corelog_`.
     name: &'static str,
     help: &'static str,
-    counter: bool,
+    /// Whether the value only grows. Otherwise the metric is a gauge.
+    is_counter: bool,
     value: Value,
 }
 
+/// Builds one row of the tables below.
 macro_rules! metric {
     (counter $name:literal, $help:literal, $value:expr) => {
-        Metric {
+        CoreMetric {
             name: $name,
             help: $help,
-            counter: true,
+            is_counter: true,
             value: $value,
         }
     };
     (gauge $name:literal, $help:literal, $value:expr) => {
-        Metric {
+        CoreMetric {
             name: $name,
             help: $help,
-            counter: false,
+            is_counter: false,
             value: $value,
         }
     };
 }
 
-const METRICS: &[Metric] = &[
-    metric!(gauge "replicas", "Partition replicas on the core", |f| f.broker.groups),
-    metric!(counter "produced_batches_total", "Batches proposed", |f| f.broker.shard.produced_batches),
-    metric!(counter "produced_bytes_total", "Bytes of batches proposed", |f| f.broker.shard.produced_bytes),
-    metric!(counter "fetched_bytes_total", "Bytes given to fetches", |f| f.broker.shard.fetched_bytes),
-    metric!(counter "elections_total", "Leaderships won", |f| f.broker.shard.elections),
-    metric!(counter "journal_frames_total", "Journal frames written", |f| f.broker.log.frames_written),
-    metric!(counter "journal_bytes_total", "Journal bytes written", |f| f.broker.log.journal_bytes_written),
-    metric!(counter "settled_bytes_total", "Segment bytes written", |f| f.broker.log.settled_bytes_written),
-    metric!(counter "bulk_bytes_total", "Bytes written to segments around the journal", |f| f.broker.log.bulk_bytes_written),
-    metric!(counter "disk_reads_total", "Reads that went to the disk", |f| f.broker.log.disk_reads),
-    metric!(gauge "unsettled_bytes", "Records not yet in segments", |f| f.broker.log.unsettled_bytes),
-    metric!(gauge "tail_cache_bytes", "Recent records kept in memory", |f| f.broker.log.tail_cache_bytes),
-    metric!(gauge "block_cache_bytes", "Blocks kept after a read", |f| f.broker.log.block_cache_bytes),
-    metric!(gauge "journal_files", "Journal files", |f| u64::from(f.broker.log.journal_files)),
-    metric!(gauge "log_fenced", "1 if the log failed and takes no appends", |f| u64::from(f.broker.log.fenced)),
-    metric!(gauge "disk_full", "1 if appends are refused for space", |f| u64::from(f.broker.log.disk_full)),
-    metric!(gauge "connections", "Open connections", |f| f.kafka.connections_open),
-    metric!(counter "connections_accepted_total", "Connections accepted", |f| f.kafka.connections_accepted),
-    metric!(counter "connections_refused_total", "Connections above the cap", |f| f.kafka.connections_refused),
-    metric!(counter "connections_expired_total", "Connections closed as idle or too slow", |f| f.kafka.connections_expired),
-    metric!(counter "requests_total", "Requests read", |f| f.kafka.requests),
-    metric!(counter "received_bytes_total", "Bytes of requests", |f| f.kafka.received_bytes),
-    metric!(counter "responses_total", "Responses sent", |f| f.kafka.responses),
-    metric!(counter "sent_bytes_total", "Bytes of responses", |f| f.kafka.sent_bytes),
-    metric!(gauge "frame_bytes_free", "Free bytes of the pool for requests", |f| f.frame_bytes_free),
+/// The metrics of replicas, the log and the Kafka listeners.
+const METRICS/*>GENERAL_METRICS*/: &[CoreMetric] = &[
+    metric!(gauge "replicas", "Partition replicas on the core", |stats| stats.broker.groups),
+    metric!(counter "produced_batches_total", "Batches proposed", |stats| stats.broker.shard.produced_batches),
+    metric!(counter "produced_bytes_total", "Bytes of batches proposed", |stats| stats.broker.shard.produced_bytes),
+    metric!(counter "fetched_bytes_total", "Bytes given to fetches", |stats| stats.broker.shard.fetched_bytes),
+    metric!(counter "elections_total", "Leaderships won", |stats| stats.broker.shard.elections),
+    metric!(counter "journal_frames_total", "Journal frames written", |stats| stats.broker.log.frames_written),
+    metric!(counter "journal_bytes_total", "Journal bytes written", |stats| stats.broker.log.journal_bytes_written),
+    metric!(counter "settled_bytes_total", "Segment bytes written", |stats| stats.broker.log.settled_bytes_written),
+    metric!(counter "bulk_bytes_total", "Bytes written to segments around the journal", |stats| stats.broker.log.bulk_bytes_written),
+    metric!(counter "disk_reads_total", "Reads that went to the disk", |stats| stats.broker.log.disk_reads),
+    metric!(gauge "unsettled_bytes", "Records not yet in segments", |stats| stats.broker.log.unsettled_bytes),
+    metric!(gauge "tail_cache_bytes", "Recent records kept in memory", |stats| stats.broker.log.tail_cache_bytes),
+    metric!(gauge "block_cache_bytes", "Blocks kept after a read", |stats| stats.broker.log.block_cache_bytes),
+    metric!(gauge "journal_files", "Journal files", |stats| u64::from(stats.broker.log.journal_files)),
+    metric!(gauge "log_fenced", "1 if the log failed and takes no appends", |stats| u64::from(stats.broker.log.fenced)),
+    metric!(gauge "disk_full", "1 if appends are refused for space", |stats| u64::from(stats.broker.log.disk_full)),
+    metric!(gauge "connections", "Open connections", |stats| stats.kafka.connections_open),
+    metric!(counter "connections_accepted_total", "Connections accepted", |stats| stats.kafka.connections_accepted),
+    metric!(counter "connections_refused_total", "Connections above the cap", |stats| stats.kafka.connections_refused),
+    metric!(counter "connections_expired_total", "Connections closed as idle or too slow", |stats| stats.kafka.connections_expired),
+    metric!(counter "requests_total", "Requests read", |stats| stats.kafka.requests),
+    metric!(counter "received_bytes_total", "Bytes of requests", |stats| stats.kafka.received_bytes),
+    metric!(counter "responses_total", "Responses sent", |stats| stats.kafka.responses),
+    metric!(counter "sent_bytes_total", "Bytes of responses", |stats| stats.kafka.sent_bytes),
+    metric!(gauge "frame_bytes_free", "Free bytes of the pool for requests", |stats| stats.frame_bytes_free),
 ];
 
-/// Of compaction.
-const COMPACTION: &[Metric] = &[
-    metric!(counter "compaction_passes_total", "Compaction runs that were completed", |f| f.broker.log.compaction.passes),
-    metric!(counter "compaction_given_up_total", "Compaction runs that were aborted", |f| f.broker.log.compaction.given_up),
-    metric!(counter "compaction_read_bytes_total", "Segment bytes that compaction read", |f| f.broker.log.compaction.read_bytes),
-    metric!(counter "compaction_written_bytes_total", "Segment bytes that compaction wrote", |f| f.broker.log.compaction.written_bytes),
-    metric!(counter "compaction_removed_records_total", "Records that compaction left out", |f| f.broker.log.compaction.removed_records),
-    metric!(gauge "compaction_held_us_max", "The longest that compaction held the core at a time, in microseconds", |f| f.broker.log.compaction.held_us_max),
+const COMPACTION/*>COMPACTION_METRICS*/: &[CoreMetric] = &[
+    metric!(counter "compaction_passes_total", "Compaction runs that were completed", |stats| stats.broker.log.compaction.passes),
+    metric!(counter "compaction_given_up_total", "Compaction runs that were aborted", |stats| stats.broker.log.compaction.given_up),
+    metric!(counter "compaction_read_bytes_total", "Segment bytes that compaction read", |stats| stats.broker.log.compaction.read_bytes),
+    metric!(counter "compaction_written_bytes_total", "Segment bytes that compaction wrote", |stats| stats.broker.log.compaction.written_bytes),
+    metric!(counter "compaction_removed_records_total", "Records that compaction left out", |stats| stats.broker.log.compaction.removed_records),
+    metric!(gauge "compaction_held_us_max", "The longest that compaction held the core at a time, in microseconds", |stats| stats.broker.log.compaction.held_us_max),
 ];
 
-/// Of the search for damage.
-const SCRUB: &[Metric] = &[
-    metric!(counter "scrub_passes_total", "Scrubs of all data on disk that were completed", |f| f.broker.log.scrub.passes),
-    metric!(counter "scrub_read_bytes_total", "Bytes read by the scrubber", |f| f.broker.log.scrub.read_bytes),
-    metric!(counter "scrub_damaged_total", "Corrupt ranges that the scrubber found on disk", |f| f.broker.log.scrub.corrupt),
-    metric!(counter "scrub_mended_total", "Corrupt ranges that were repaired", |f| f.broker.log.scrub.repaired),
+/// The metrics of the scrubber, which searches the disk for corruption.
+const SCRUB/*>SCRUB_METRICS*/: &[CoreMetric] = &[
+    metric!(counter "scrub_passes_total", "Scrubs of all data on disk that were completed", |stats| stats.broker.log.scrub.passes),
+    metric!(counter "scrub_read_bytes_total", "Bytes read by the scrubber", |stats| stats.broker.log.scrub.read_bytes),
+    metric!(counter "scrub_damaged_total", "Corrupt ranges that the scrubber found on disk", |stats| stats.broker.log.scrub.corrupt),
+    metric!(counter "scrub_mended_total", "Corrupt ranges that were repaired", |stats| stats.broker.log.scrub.repaired),
 ];
 
-/// Of the native protocol.
-const NATIVE: &[Metric] = &[
-    metric!(gauge "native_connections", "Open connections of the native protocol", |f| f.native.connections_open),
-    metric!(counter "native_connections_accepted_total", "Native connections accepted", |f| f.native.connections_accepted),
-    metric!(counter "native_connections_refused_total", "Native connections above the cap", |f| f.native.connections_refused),
-    metric!(counter "native_connections_expired_total", "Native connections closed as idle or too slow", |f| f.native.connections_expired),
-    metric!(counter "native_requests_total", "Native requests read", |f| f.native.requests),
-    metric!(counter "native_received_bytes_total", "Bytes of native requests", |f| f.native.received_bytes),
-    metric!(counter "native_responses_total", "Native responses and pushed frames sent", |f| f.native.responses),
-    metric!(counter "native_sent_bytes_total", "Bytes of native responses", |f| f.native.sent_bytes),
+/// The metrics of the native protocol's listener.
+const NATIVE/*>NATIVE_METRICS*/: &[CoreMetric] = &[
+    metric!(gauge "native_connections", "Open connections of the native protocol", |stats| stats.native.connections_open),
+    metric!(counter "native_connections_accepted_total", "Native connections accepted", |stats| stats.native.connections_accepted),
+    metric!(counter "native_connections_refused_total", "Native connections above the cap", |stats| stats.native.connections_refused),
+    metric!(counter "native_connections_expired_total", "Native connections closed as idle or too slow", |stats| stats.native.connections_expired),
+    metric!(counter "native_requests_total", "Native requests read", |stats| stats.native.requests),
+    metric!(counter "native_received_bytes_total", "Bytes of native requests", |stats| stats.native.received_bytes),
+    metric!(counter "native_responses_total", "Native responses and pushed frames sent", |stats| stats.native.responses),
+    metric!(counter "native_sent_bytes_total", "Bytes of native responses", |stats| stats.native.sent_bytes),
 ];
 
-fn all() -> impl Iterator<Item = &'static Metric> {
+/// Iterates over all tables of per-core metrics.
+fn all/*>core_metrics*/() -> impl Iterator<Item = &'static CoreMetric> {
     [METRICS, COMPACTION, SCRUB, NATIVE].into_iter().flatten()
 }
 
+/// The help text of `corelog_core_alive`.
 const ALIVE_HELP: &str = "1 while the core makes progress";
 
-/// Every metric of `/metrics`.
-pub fn metrics() -> Vec<Description> {
-    let of_core = |name: &str, kind, help| Description {
+/// Describes every metric that `/metrics` exports.
+pub fn metrics/*>metric_descriptions*/() -> Vec<Description> {
+    let describe = |name: &str, kind, help| Description {
         name: format!("corelog_{name}"),
         kind,
         labels: vec!["core"],
         help,
     };
-    let kind = |metric: &Metric| {
-        if metric.counter {
+    let kind = |metric: &CoreMetric| {
+        if metric.is_counter {
             Kind::Counter
         } else {
             Kind::Gauge
         }
     };
-    let mut found = described();
-    found.extend(all().map(|metric| of_core(metric.name, kind(metric), metric.help)));
-    found.push(of_core("core_alive", Kind::Gauge, ALIVE_HELP));
-    found
+    let mut descriptions = described();
+    descriptions.extend(all().map(|metric| describe(metric.name, kind(metric), metric.help)));
+    descriptions.push(describe("core_alive", Kind::Gauge, ALIVE_HELP));
+    descriptions
 }
 
-/// One line a core and figure; a core that has not reported yet has none.
-pub(crate) fn render(stats: &[Option<CoreStats>], alive: &[bool]) -> String {
+/// Renders one line per core and metric. Both slices are indexed by core. A core that has not
+/// reported yet has only `corelog_core_alive`.
+pub(crate) fn render/*>render_core_metrics*/(stats: &[Option<CoreStats>], alive: &[bool]) -> String {
     let mut text = String::new();
     for metric in all() {
-        let kind = if metric.counter { "counter" } else { "gauge" };
-        let Metric { name, help, .. } = metric;
+        let kind = if metric.is_counter { "counter" } else { "gauge" };
+        let CoreMetric { name, help, .. } = metric;
         line(&mut text, format_args!("# HELP corelog_{name} {help}."));
         line(&mut text, format_args!("# TYPE corelog_{name} {kind}"));
         for (core, stats) in stats.iter().enumerate() {
@@ -154,8 +161,9 @@ pub(crate) fn render(stats: &[Option<CoreStats>], alive: &[bool]) -> String {
     text
 }
 
-fn line(text: &mut String, words: std::fmt::Arguments<'_>) {
-    writeln!(text, "{words}").expect("a string takes everything");
+/// Appends a formatted line to `text`.
+fn line/*>push_line*/(text: &mut String, content: std::fmt::Arguments<'_>) {
+    writeln!(text, "{content}").expect("writing to a String can't fail");
 }
 
 #[cfg(test)]
@@ -163,14 +171,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_figure_has_a_name_of_its_own() {
+    fn every_figure_has_a_name_of_its_own/*>every_metric_has_a_unique_name*/() {
         let mut names: Vec<&str> = all().map(|m| m.name).collect();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), all().count());
         for metric in all() {
             assert_eq!(
-                metric.counter,
+                metric.is_counter,
                 metric.name.ends_with("_total"),
                 "{}",
                 metric.name

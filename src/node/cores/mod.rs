@@ -1,5 +1,5 @@
-//! The cores of a running node: the stages that each goes through, the supervisor that orders them, and what they
-//! report to `/ready`, `/metrics` and `corelog cluster health`.
+//! The cores of a running node: the stages of each core, the supervisor that drives them, and their
+//! reports to `/ready`, `/metrics` and `corelog cluster health`.
 
 pub(crate) mod findings;
 pub(crate) mod metrics;

@@ -1,4 +1,4 @@
-//! What the start has decided, shared by all cores.
+//! The configuration that startup has resolved, shared by all cores.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -22,46 +22,54 @@ use crate::membership::staleness::Staleness;
 use crate::membership::transport::TransportPlan;
 use crate::security::start::SecurityTasks;
 
-/// What all cores know.
-pub(crate) struct Plan {
-    pub(crate) dir: PathBuf,
+/// Everything that the cores need to start: the node's identity, its cluster, its listeners and the
+/// handles that they share with the housekeeping thread.
+pub(crate) struct Plan/*>NodePlan*/ {
+    pub(crate) dir/*>data_dir*/: PathBuf,
     pub(crate) cluster: ClusterId,
+    /// This node, as it registers in the metadata.
     pub(crate) node: Node,
     /// The members of the controller quorum.
     pub(crate) voters: Vec<Member>,
-    /// All other members.
+    /// The members outside the controller quorum.
     pub(crate) learners: Vec<Member>,
-    /// This data directory took the place of a lost one.
-    pub(crate) is_replaced: bool,
+    /// Whether this data directory replaces a lost one.
+    pub(crate) is_replaced/*>is_replacement*/: bool,
+    /// Whether the data directory is outdated, such as a restored backup.
     pub(crate) staleness: Arc<Staleness>,
-    /// None in a cluster of one that other nodes can't join.
-    pub(crate) transport_plan: Option<TransportPlan>,
-    pub(crate) core_end: CoreEnd,
-    /// None if the node has no certificate, or no port for peers.
+    /// The configuration of connections to peers. `None` in a single-node cluster that other nodes
+    /// can't join.
+    pub(crate) transport_plan/*>transport_config*/: Option<TransportPlan>,
+    /// Core 0's end of the channels to the membership monitor.
+    pub(crate) core_end/*>metadata_link*/: CoreEnd,
+    /// The security tasks that core 0 runs. `None` if the node has no certificate or no peer port.
     pub(crate) security: Option<SecurityTasks>,
-    /// Why this node takes no writes: see [`crate::membership::split_brain`].
+    /// Stops writes while a rival cluster exists. See [`crate::membership::split_brain`].
     pub(crate) split_brain: SplitBrain,
     pub(crate) findings: Reporter,
-    pub(crate) local: Arc<Local>,
-    pub(crate) log: corelog_log::Options,
-    pub(crate) door: corelog_front::Options,
-    /// The status of the cluster. None where no housekeeping thread runs.
+    /// The Kafka broker configurations from this node's settings.
+    pub(crate) local/*>local_config*/: Arc<Local>,
+    pub(crate) log/*>log_options*/: corelog_log::Options,
+    /// The options that all client listeners share.
+    pub(crate) door/*>listener_options*/: corelog_front::Options,
+    /// The handler of cluster status requests. `None` where no housekeeping thread runs.
     pub(crate) status: Option<corelog_admin::Desk>,
     pub(crate) tls: TlsListeners,
     pub(crate) logins: Logins,
     pub(crate) enforcement: Enforcement,
-    /// For Kafka's protocol; at least one.
-    pub(crate) listeners: Vec<Listener>,
-    /// Where each core listens for the native protocol, and what its clients are told; none if it
-    /// is off.
-    pub(crate) native: Option<(Vec<SocketAddr>, Address)>,
-    /// Journal bytes that the start has read.
+    /// The listeners for Kafka's protocol. There is at least one.
+    pub(crate) listeners/*>kafka_listeners*/: Vec<Listener>,
+    /// Each core's address for the native protocol, and the advertised address. `None` if that
+    /// protocol is off.
+    pub(crate) native/*>native_listener*/: Option<(Vec<SocketAddr>, Address)>,
+    /// The journal bytes that recovery has read so far.
     pub(crate) recovered_bytes: AtomicU64,
-    /// All of them are read: from now on the start may wait for other nodes.
-    pub(crate) recovered: AtomicBool,
+    /// Whether all journals are read. From then on, startup may wait for other nodes.
+    pub(crate) recovered/*>is_recovered*/: AtomicBool,
 }
 
 impl Plan {
+    /// Borrows the parts that the membership monitor needs.
     pub(crate) fn monitor_context(&self) -> Context<'_> {
         Context {
             dir: &self.dir,
@@ -74,27 +82,29 @@ impl Plan {
         }
     }
 
-    /// For a log line that says whom this node waits for: they may be looking for it elsewhere.
-    pub(super) fn listens(&self) -> Option<String> {
+    /// Formats this node's peer name and listen address. It is logged while the node waits for
+    /// others, which may be dialing a different address.
+    pub(super) fn listens/*>describe_peer_address*/(&self) -> Option<String> {
         let name = self.node.peers.as_ref()?;
         let listen = self.transport_plan.as_ref()?.listen.first()?;
         Some(format!("{name}, listening on {listen}"))
     }
 
-    /// With whom a start compares its age, and the epoch of those members. The metadata's log counts above `member.json`,
-    /// unless it ends before this node has joined.
+    /// Returns the controller quorum with which startup checks whether the data directory is
+    /// outdated, and the epoch of that membership. The metadata log takes precedence over
+    /// `member.json`, unless it ends before this node joined.
     pub(super) fn quorum(&self, opened: &Opened) -> (Quorum, u32) {
-        let me = self
+        let local_member = self
             .voters
             .iter()
             .chain(&self.learners)
             .find(|member| member.node == self.node.id);
         let logged = opened
             .members_in_log()
-            .filter(|said| me.is_some_and(|me| said.members().contains(me)));
+            .filter(|membership| local_member.is_some_and(|local_member| membership.members().contains(local_member)));
         let (voters, epoch) = logged
             .as_ref()
-            .map_or((&self.voters, 0), |said| (&said.voters, said.epoch));
+            .map_or((&self.voters, 0), |membership| (&membership.voters, membership.epoch));
         let quorum = Quorum {
             voters: voters.len(),
             is_voter: voters.iter().any(|voter| voter.node == self.node.id),

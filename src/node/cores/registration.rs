@@ -1,4 +1,4 @@
-//! A starting node tells the metadata who it is.
+//! Registers a starting node in the cluster's metadata.
 
 use std::time::Duration;
 
@@ -7,51 +7,53 @@ use corelog_broker::{AdminReply, AdminRequest, Broker, Error as BrokerError};
 use crate::cores::plan::Plan;
 use crate::error::{Context, Error};
 
-/// How long the registration of this node may take at boot.
-const REGISTER_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Between two tries in a cluster.
-const REGISTER_EVERY: Duration = Duration::from_millis(200);
+/// How long one attempt to register this node may take.
+const REGISTER_WAIT_MAX/*>REGISTER_TIMEOUT*/: Duration = Duration::from_secs(30);
+/// The pause between two attempts to register.
+const REGISTER_EVERY/*>REGISTER_RETRY_DELAY*/: Duration = Duration::from_millis(200);
 
-/// Writes who this node is into the metadata, if it is not there just so. Where others decide with this node,
-/// their majority may be gone at any time, and comes back.
-pub(super) async fn register(broker: &Broker, plan: &Plan) -> Result<(), Error> {
+/// Writes this node's addresses and properties to the metadata, unless they are already there. It
+/// retries while the disk is full, or if there are other voters, because a majority can be lost at
+/// any time and come back.
+pub(super) async fn register/*>register_node*/(broker: &Broker, plan: &Plan) -> Result<(), Error> {
     let request = AdminRequest::RegisterNode {
         cluster: plan.cluster,
         node: plan.node.clone(),
     };
-    let is_alone = broker.image(|image| {
+    let is_only_voter = broker.image(|image| {
         plan.voters
             .iter()
             .chain(image.voters())
             .all(|voter| voter.node == plan.node.id)
     });
-    let done = loop {
+    let result = loop {
         match broker.admin(request.clone(), REGISTER_WAIT_MAX).await {
             Err(error @ (BrokerError::TimedOut | BrokerError::NotController { .. }))
-                if !is_alone || broker.stats().log.disk_full =>
+                if !is_only_voter || broker.stats().log.disk_full =>
             {
-                tracing::info!("register this node again: {error}");
+                tracing::info!("retrying the registration of this node: {error}");
                 broker.runtime().sleep(REGISTER_EVERY).await;
             }
-            done => break done,
+            result => break result,
         }
     };
     let context = || format!("register node {}", plan.node.id);
-    match done.with_context(context)? {
-        AdminReply::Done(parts) => match parts.into_iter().find_map(Result::err) {
+    match result.with_context(context)? {
+        AdminReply::Done(outcomes) => match outcomes.into_iter().find_map(Result::err) {
             Some(error) => Err(error).with_context(context),
             None => Ok(()),
         },
-        _ => unreachable!("a registration is done or not"),
+        _ => unreachable!("the reply to a registration is always `Done`"),
     }
 }
 
-/// Whether the committed metadata has dropped this node's replica.
-pub(super) fn is_delisted(broker: &Broker, plan: &Plan) -> bool {
+/// Returns whether the committed metadata has removed this node from its voters and learners.
+pub(super) fn is_delisted/*>is_removed_from_metadata*/(broker: &Broker, plan: &Plan) -> bool {
     let mut replicas = plan.voters.iter().chain(&plan.learners);
-    let mine = replicas.find(|replica| replica.node == plan.node.id);
+    let local = replicas.find(|replica| replica.node == plan.node.id);
     broker.image(|image| {
         let mut listed = image.voters().iter().chain(image.learners());
-        mine.is_some_and(|mine| mine.id < image.next_replica() && !listed.any(|one| one == mine))
+        // An id from `next_replica` on was not removed: this image is from before the node joined.
+        local.is_some_and(|local| local.id < image.next_replica() && !listed.any(|member| member == local))
     })
 }

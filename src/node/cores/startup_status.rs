@@ -1,4 +1,4 @@
-//! What a node says while it recovers: to clients, to `/ready`, and in its log.
+//! Reports the progress of startup to clients, to `/ready` and to the log.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -16,69 +16,72 @@ use tokio::sync::watch;
 use crate::config::protocols::{ListenerKind, NATIVE};
 use crate::cores::plan::Plan;
 
-/// How often `/ready` changes its words.
-const TELL_EVERY: Duration = Duration::from_millis(100);
-/// A start that takes longer answers clients meanwhile.
-const ANSWER_AFTER: Duration = Duration::from_secs(3);
-/// A start that takes longer says so in the log, again and again.
-const SAY_EVERY: Duration = Duration::from_secs(1);
-/// One that waits for the same other nodes says so less often.
-const SAY_AGAIN_EVERY: Duration = Duration::from_secs(5);
-/// An election is over sooner. A start that waits for longer names the way out.
-const WAY_OUT_AFTER: Duration = Duration::from_secs(10);
+/// How often the message of `/ready` is updated.
+const TELL_EVERY/*>STATUS_UPDATE_INTERVAL*/: Duration = Duration::from_millis(100);
+/// If startup takes longer than this, temporary listeners respond to clients.
+const ANSWER_AFTER/*>EARLY_LISTEN_DELAY*/: Duration = Duration::from_secs(3);
+/// How often a slow startup logs its progress.
+const SAY_EVERY/*>LOG_INTERVAL*/: Duration = Duration::from_secs(1);
+/// How often the log repeats that startup still waits for the same nodes.
+const SAY_AGAIN_EVERY/*>LOG_REPEAT_INTERVAL*/: Duration = Duration::from_secs(5);
+/// How long startup waits for other nodes before its message includes advice. An election takes
+/// less time.
+const WAY_OUT_AFTER/*>QUORUM_ADVICE_DELAY*/: Duration = Duration::from_secs(10);
 
-/// Tells until it is dropped, which closes its listeners at once. `waits` says for which other nodes the start waits, once
-/// the journals are read.
-pub(crate) async fn tell_status(
+/// Reports the progress of startup until the future is dropped, which closes its listeners at once.
+/// `waiting_for` names the nodes that startup waits for once the journals are read.
+pub(crate) async fn tell_status/*>report_startup_status*/(
     rt: &Runtime,
     plan: &Plan,
-    board: &Board,
-    waits: watch::Receiver<Option<String>>,
+    http_state: &Board,
+    waiting_for: watch::Receiver<Option<String>>,
 ) -> Infallible {
-    zip(listen_meanwhile(rt, plan), tell(rt, plan, board, waits))
+    zip(listen_meanwhile(rt, plan), tell(rt, plan, http_state, waiting_for))
         .await
         .1
 }
 
-/// After a while: whoever waits for a port that opens means a broker that serves, and a connection
-/// of this time is closed when the cores take over.
+/// Opens temporary listeners that respond to clients during recovery.
 ///
-/// Only a single node answers. In a cluster, a client would take this node's answer for the list of all brokers, and
-/// never try the ones that serve. A refused connection sends it on to them.
-async fn listen_meanwhile(rt: &Runtime, plan: &Plan) {
+/// They open only after a delay, because scripts take an open port for a broker that serves, and
+/// these connections are closed when the cores take over.
+///
+/// Only a single node does this. In a cluster, a client would take this node's response for the
+/// list of all brokers, and never try those that serve. A refused connection sends it on to them.
+async fn listen_meanwhile/*>listen_while_recovering*/(rt: &Runtime, plan: &Plan) {
     if plan.voters.len() + plan.learners.len() > 1 {
         return;
     }
     rt.sleep(ANSWER_AFTER).await;
-    let mut doors: Vec<BoxFuture<'_, ()>> = Vec::new();
+    let mut acceptors: Vec<BoxFuture<'_, ()>> = Vec::new();
     let wait = plan.door.frame_wait;
-    // The users are in the metadata, which is not read yet. Clients take a failed login for final, but not a refused
-    // connection.
-    let is_open = |kind, name: &str| plan.logins.of(kind, name).is_none();
-    for door in plan
+    // Listeners with SASL stay closed, because the users are in the metadata, which is not read
+    // yet. Clients retry a refused connection, but not a failed login.
+    let needs_no_login = |kind, name: &str| plan.logins.of(kind, name).is_none();
+    for config in plan
         .listeners
         .iter()
-        .filter(|door| is_open(ListenerKind::Kafka, &door.name))
+        .filter(|config| needs_no_login(ListenerKind::Kafka, &config.name))
     {
         let recovering = kafka::recovering::Recovering {
             apis: &KAFKA_APIS,
             cluster: plan.cluster,
             node: Node {
-                host: door.host.clone(),
-                port: door.port,
+                host: config.host.clone(),
+                port: config.port,
                 ..plan.node.clone()
             },
             wait,
-            tls: plan.tls.of(ListenerKind::Kafka, &door.name),
+            tls: plan.tls.of(ListenerKind::Kafka, &config.name),
         };
-        match rt.listen(door.at).await {
-            Ok(listener) => doors.push(Box::pin(recovering.answer(rt, listener))),
-            // The cores will say so too, and end the start.
-            Err(e) => tracing::warn!("listen on {}: {e}", door.at),
+        match rt.listen(config.at).await {
+            Ok(listener) => acceptors.push(Box::pin(recovering.answer(rt, listener))),
+            // The cores will get the same error, and fail the start.
+            Err(error) => tracing::warn!("listen on {}: {error}", config.at),
         }
     }
     if let Some((listens, address)) = &plan.native
-        && is_open(ListenerKind::Native, NATIVE)
+        && needs_no_login(ListenerKind::Native, NATIVE)
     {
         let recovering = native::Recovering {
             cluster: plan.cluster,
@@ -88,74 +91,78 @@ async fn listen_meanwhile(rt: &Runtime, plan: &Plan) {
             wait,
             tls: plan.tls.of(ListenerKind::Native, NATIVE),
         };
-        for (core, at) in (0u16..).zip(listens) {
-            match rt.listen(*at).await {
-                Ok(listener) => doors.push(Box::pin(recovering.clone().answer(rt, core, listener))),
-                Err(e) => tracing::warn!("listen on {at}: {e}"),
+        for (core, listen) in (0u16..).zip(listens) {
+            match rt.listen(*listen).await {
+                Ok(listener) => acceptors.push(Box::pin(recovering.clone().answer(rt, core, listener))),
+                Err(error) => tracing::warn!("listen on {listen}: {error}"),
             }
         }
     }
-    join_all(doors).await;
+    join_all(acceptors).await;
 }
 
-async fn tell(
+/// Keeps `/ready` and the log up to date with the bytes recovered, or the nodes awaited.
+async fn tell/*>report_progress*/(
     rt: &Runtime,
     plan: &Plan,
-    board: &Board,
-    waits: watch::Receiver<Option<String>>,
+    http_state: &Board,
+    waiting_for: watch::Receiver<Option<String>>,
 ) -> Infallible {
-    let folder = plan.dir.join("journal");
-    let all = journal_bytes(rt, &folder).await;
-    let mut said = (String::new(), rt.now());
-    let mut waits_since = None;
+    let journal_dir = plan.dir.join("journal");
+    let total_bytes = journal_bytes(rt, &journal_dir).await;
+    let mut last_message = String::new();
+    let mut logged_at = rt.now();
+    let mut waiting_since = None;
     loop {
         let recovered = plan.recovered.load(Ordering::Relaxed);
-        let waits = waits.borrow().clone().filter(|_| recovered);
-        let waits = waits.map(|waits| {
-            let since = *waits_since.get_or_insert(rt.now());
+        let waiting_for = waiting_for.borrow().clone().filter(|_| recovered);
+        let waiting_for = waiting_for.map(|waiting_for| {
+            let since = *waiting_since.get_or_insert(rt.now());
             if rt.now().since(since) >= WAY_OUT_AFTER {
-                format!("{waits}. {}", way_out(plan))
+                format!("{waiting_for}. {}", way_out(plan))
             } else {
-                waits
+                waiting_for
             }
         });
-        let own = plan.listens().filter(|_| waits.is_some());
-        let is_news = waits.as_ref() != Some(&said.0);
-        let words = waits.unwrap_or_else(|| {
-            let read = plan.recovered_bytes.load(Ordering::Relaxed).min(all);
-            let read = read >> 20;
-            let all = all >> 20;
-            format!("recovering: {read} of {all} MiB of journals read")
+        let peer_address = plan.listens().filter(|_| waiting_for.is_some());
+        let has_changed = waiting_for.as_ref() != Some(&last_message);
+        let message = waiting_for.unwrap_or_else(|| {
+            let read_mib = plan.recovered_bytes.load(Ordering::Relaxed).min(total_bytes) >> 20;
+            let total_mib = total_bytes >> 20;
+            format!("recovering: {read_mib} of {total_mib} MiB of journals read")
         });
-        let every = if is_news { SAY_EVERY } else { SAY_AGAIN_EVERY };
-        if rt.now().since(said.1) >= every {
-            tracing::info!(this_node = own, "{words}");
-            said = (words.clone(), rt.now());
+        let interval = if has_changed { SAY_EVERY } else { SAY_AGAIN_EVERY };
+        if rt.now().since(logged_at) >= interval {
+            tracing::info!(this_node = peer_address, "{message}");
+            last_message = message.clone();
+            logged_at = rt.now();
         }
-        board.set_unready(Some(words));
+        http_state.set_unready(Some(message));
         rt.sleep(TELL_EVERY).await;
     }
 }
 
-/// Health says it better, but needs a node that serves. This node can't tell a lost quorum from one that it doesn't reach.
-fn way_out(plan: &Plan) -> String {
-    let own = if plan.staleness.is_set() {
+/// Returns advice for an operator whose node waits for a quorum. `cluster health` is more exact,
+/// but needs a node that serves. This node can't distinguish a lost quorum from an unreachable one.
+fn way_out/*>quorum_advice*/(plan: &Plan) -> String {
+    let stale_note = if plan.staleness.is_set() {
         "This data directory is outdated, so its vote doesn't count. "
     } else {
         ""
     };
     format!(
-        "{own}If another node serves, ask `corelog cluster health` there. Otherwise start a majority of the controller \
+        "{stale_note}If another node serves, ask `corelog cluster health` there. Otherwise start a majority of the controller \
          quorum from their latest data directories. If those are gone for good, stop all nodes and run \
          `corelog log recover` on the one that has most"
     )
 }
 
-/// 0 where nothing can be read: the start itself will say why.
-async fn journal_bytes(rt: &Runtime, folder: &Path) -> u64 {
+/// Returns the total size of all journal files. Unreadable directories count as 0, because recovery
+/// reports that error itself.
+async fn journal_bytes(rt: &Runtime, journal_dir: &Path) -> u64 {
     let mut bytes = 0;
-    for journal in rt.read_dir(folder).await.unwrap_or_default() {
-        let files = rt.read_dir(&folder.join(journal.name)).await;
+    for journal in rt.read_dir(journal_dir).await.unwrap_or_default() {
+        let files = rt.read_dir(&journal_dir.join(journal.name)).await;
         bytes += files.iter().flatten().map(|file| file.bytes).sum::<u64>();
     }
     bytes

@@ -1,4 +1,4 @@
-//! The supervisor: tells the cores what to do and in which order, from the housekeeping thread.
+//! The supervisor, which starts and stops the cores step by step from the housekeeping thread.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,30 +19,33 @@ use crate::host::machine::Machine;
 use crate::membership::reclamation;
 use crate::space;
 
-/// Orders and reports under way; a core has one of each, and statistics once a second.
-const CHANNEL_MAX: usize = 64;
-/// Samples under way, of each core: those of several seconds.
-const SAMPLES_MAX: usize = 16;
+/// The capacity per core of the command and report channels. A core has one of each in flight, plus
+/// its statistics once per second.
+const CHANNEL_MAX/*>CHANNEL_CAPACITY*/: usize = 64;
+/// The capacity per core of the sample channel, which is enough for several seconds.
+const SAMPLES_MAX/*>QUEUED_SAMPLES_MAX*/: usize = 16;
 
-/// The cores of a node that has been started.
+/// Drives a node's cores through startup and shutdown, and collects their statistics.
 pub(crate) struct Supervisor<'a> {
     rt: &'a Runtime,
     machine: &'a dyn Machine,
-    order_senders: Vec<flume::Sender<Order>>,
+    /// The command channel of each core.
+    order_senders/*>command_senders*/: Vec<flume::Sender<Order>>,
     reports: flume::Receiver<Report>,
     samples: flume::Receiver<(CoreId, Sample)>,
     plan: Arc<Plan>,
-    /// The latest of each core; None before it serves.
+    /// The latest statistics of each core. `None` before the core serves.
     stats: Vec<Option<CoreStats>>,
-    /// None before the logs are opened, and once a core has failed: then nobody knows what is flushed.
-    power: Option<Power>,
+    /// The marker by which the next start detects a power loss. `None` before the logs are opened,
+    /// and after a core has failed, because it is then unknown what was flushed.
+    power/*>power_loss_marker*/: Option<Power>,
 }
 
 impl<'a> Supervisor<'a> {
-    /// Starts the threads; they wait for orders.
+    /// Starts the threads of the cores, which then wait for commands.
     ///
     /// # Errors
-    /// What the runtime says of its kernel interfaces.
+    /// If the runtime can't set up its kernel interfaces.
     pub(crate) fn start(
         rt: &'a Runtime,
         machine: &'a dyn Machine,
@@ -50,26 +53,26 @@ impl<'a> Supervisor<'a> {
     ) -> Result<Self, Error> {
         let plan = Arc::new(plan);
         let cores = usize::from(plan.node.cores);
-        let (report, reports) = flume::bounded(CHANNEL_MAX * cores);
-        let (sample, samples) = flume::bounded(SAMPLES_MAX * cores);
+        let (report_sender, reports) = flume::bounded(CHANNEL_MAX * cores);
+        let (sample_sender, samples) = flume::bounded(SAMPLES_MAX * cores);
         let mut order_senders = Vec::new();
-        let mut ends = Vec::new();
+        let mut core_channels = Vec::new();
         for _ in 0..cores {
-            let (order, orders) = flume::bounded(CHANNEL_MAX);
-            order_senders.push(order);
-            ends.push(Channels {
-                orders,
-                reports: report.clone(),
-                samples: sample.clone(),
+            let (command_sender, commands) = flume::bounded(CHANNEL_MAX);
+            order_senders.push(command_sender);
+            core_channels.push(Channels {
+                orders: commands,
+                reports: report_sender.clone(),
+                samples: sample_sender.clone(),
             });
         }
 
-        let shared = Arc::clone(&plan);
+        let shared_plan = Arc::clone(&plan);
         let started = machine.start_cores(Box::new(move |rt, on_start| {
-            let channels = ends[usize::from(rt.core().0)].clone();
+            let channels = core_channels[usize::from(rt.core().0)].clone();
             Box::pin(crate::cores::stages::run(
                 rt,
-                Arc::clone(&shared),
+                Arc::clone(&shared_plan),
                 channels,
                 on_start,
             ))
@@ -87,32 +90,33 @@ impl<'a> Supervisor<'a> {
         })
     }
 
-    /// Brings every core from nothing to service.
+    /// Recovers the journals, starts the replicas, and opens the listeners on all cores.
     ///
     /// # Errors
-    /// What failed, and where.
+    /// The error of the first step that fails.
     pub(crate) async fn boot(&mut self) -> Result<(), Error> {
         let dir = self.plan.dir.clone();
-        let before = load(self.rt, &dir).await?;
-        let mut placement = Placement::for_cores(self.rt, before.as_ref(), self.plan.node.cores);
-        let scan = match &before {
-            Some(before) => {
-                let sure = Placement::make_sure(self.rt, &dir).await;
-                sure.with_context(|| format!("flush {}", dir.display()))?;
-                // Those of a start that was cut short may have taken the space that this one needs.
-                self.retire(&before.journals).await?;
-                self.machine.unshare(&dir, &before.journals).await;
-                self.scan(before.journals.clone()).await?
+        let previous = load(self.rt, &dir).await?;
+        let mut placement = Placement::for_cores(self.rt, previous.as_ref(), self.plan.node.cores);
+        let scan = match &previous {
+            Some(previous) => {
+                let flushed = Placement::make_sure(self.rt, &dir).await;
+                flushed.with_context(|| format!("flush {}", dir.display()))?;
+                // Journals left by an interrupted start may occupy the space that this start needs.
+                self.retire(&previous.journals).await?;
+                self.machine.unshare(&dir, &previous.journals).await;
+                self.scan(previous.journals.clone()).await?
             }
             None => self.scan_first(&dir).await?,
         };
         self.machine.on_scanned(&scan);
         self.open(scan, &placement).await?;
-        if before.as_ref() != Some(&placement) {
-            // Before anything votes: a vote that is forgotten could be given twice.
+        if previous.as_ref() != Some(&placement) {
+            // Commit before any replica votes. Otherwise a crash could lose a vote, which could
+            // then be cast twice.
             self.commit(&placement).await?;
         }
-        if before.is_some_and(|before| before != placement) {
+        if previous.is_some_and(|previous| previous != placement) {
             self.retire(&placement.journals).await?;
         }
         self.plan.recovered.store(true, Ordering::Relaxed);
@@ -132,48 +136,51 @@ impl<'a> Supervisor<'a> {
         self.all(|| Order::Serve).await
     }
 
-    async fn commit(&self, placement: &Placement) -> Result<(), Error> {
+    /// Writes the file that assigns journals to cores. Retries while the disk is full.
+    async fn commit/*>commit_placement*/(&self, placement: &Placement) -> Result<(), Error> {
         let commit = async || placement.commit(self.rt, &self.plan.dir).await;
         let committed = space::repeat(self.rt, "placement", commit).await;
         let path = self.plan.dir.join("placement");
         committed.with_context(|| format!("write {}", path.display()))
     }
 
-    /// Removes all journals but these.
-    async fn retire(&mut self, keep: &[JournalId]) -> Result<(), Error> {
+    /// Deletes all journals except those in `keep`.
+    async fn retire/*>retire_journals*/(&mut self, keep: &[JournalId]) -> Result<(), Error> {
         let keep = keep.to_vec();
         self.order(0, Order::Retire { keep })?;
         self.gather(1).await
     }
 
-    /// The same order to every core, and all their answers.
-    async fn all(&mut self, order: fn() -> Order) -> Result<(), Error> {
+    /// Sends the same command to every core, and waits for all replies.
+    async fn all/*>broadcast*/(&mut self, command: fn() -> Order) -> Result<(), Error> {
         for core in 0..self.order_senders.len() {
-            self.order(core, order())?;
+            self.order(core, command())?;
         }
         self.gather(self.order_senders.len()).await
     }
 
-    /// Told while it boots, too.
+    /// Returns a handle to the plan that stays usable while [`Supervisor::boot`] runs.
     pub(crate) fn plan(&self) -> Arc<Plan> {
         Arc::clone(&self.plan)
     }
 
-    async fn scan(&mut self, journals: Vec<JournalId>) -> Result<Scan, Error> {
+    /// Makes core 0 read these journals, and returns the result.
+    async fn scan/*>scan_journals*/(&mut self, journals: Vec<JournalId>) -> Result<Scan, Error> {
         self.order(0, Order::Scan { journals })?;
         match self.next().await? {
             Report::Scanned(scan) => Ok(*scan),
-            _ => Err("core 0 answered a scan with something else".into()),
+            _ => Err("core 0 sent an unexpected reply to a scan".into()),
         }
     }
 
-    /// Without a placement there may be journals of a first start that was killed, and no more.
-    async fn scan_first(&mut self, dir: &Path) -> Result<Scan, Error> {
-        let left = journals(self.rt, dir).await;
-        let left = left.with_context(|| format!("list {}/journal", dir.display()))?;
-        if !left.is_empty() {
-            let found = self.scan(left).await?;
-            if found.groups().iter().any(|g| g.group != GroupId::METADATA) {
+    /// Returns an empty scan for a directory without a placement file. Deletes the journals of an
+    /// interrupted first start, and fails if a journal holds partitions.
+    async fn scan_first/*>scan_without_placement*/(&mut self, dir: &Path) -> Result<Scan, Error> {
+        let leftovers = journals(self.rt, dir).await;
+        let leftovers = leftovers.with_context(|| format!("list {}/journal", dir.display()))?;
+        if !leftovers.is_empty() {
+            let scan = self.scan(leftovers).await?;
+            if scan.groups().iter().any(|scanned| scanned.group != GroupId::METADATA) {
                 return Err(Error::new(format!(
                     "{}/placement is gone, and the journals hold partitions: {RESTORE}",
                     dir.display()
@@ -184,40 +191,42 @@ impl<'a> Supervisor<'a> {
         self.scan(Vec::new()).await
     }
 
-    async fn open(&mut self, scan: Scan, placement: &Placement) -> Result<(), Error> {
+    /// Divides the scanned groups among the cores, and makes each core open its log.
+    async fn open/*>open_logs*/(&mut self, scan: Scan, placement: &Placement) -> Result<(), Error> {
         let dir = &self.plan.dir;
         let cores = self.plan.node.cores;
-        // Without the note, nobody would hear of a loss of power.
-        let note = async || Power::under(self.rt, &self.machine.boot_id(), dir).await;
-        let power = space::repeat(self.rt, "boot", note).await;
-        let power = power.with_context(|| format!("note the boot in {}", dir.display()))?;
-        let scanned = Scanned {
+        // Without the marker, the next start could not detect a power loss.
+        let write_marker = async || Power::under(self.rt, &self.machine.boot_id(), dir).await;
+        let marker = space::repeat(self.rt, "boot", write_marker).await;
+        let marker = marker.with_context(|| format!("note the boot in {}", dir.display()))?;
+        let recovery = Scanned {
             incomplete: scan.is_incomplete(),
             is_known: placement.finished,
-            lost_power: power.was_lost(),
+            lost_power: marker.was_lost(),
         };
-        self.power = Some(power);
+        self.power = Some(marker);
         let shares = scan.share_out(&placement.journals, placement.epoch, |group| {
             corelog_cluster::core_of(group.group, cores)
         });
-        let lanes = corelog_broker::lanes(cores, self.machine.resources().lane_parcels_max);
-        for ((core, share), lanes) in shares.into_iter().enumerate().zip(lanes) {
+        let mesh = corelog_broker::lanes(cores, self.machine.resources().lane_parcels_max);
+        for ((core, share), mesh) in shares.into_iter().enumerate().zip(mesh) {
             self.order(
                 core,
                 Order::Open {
                     share: Box::new(share),
-                    scanned,
-                    lanes,
+                    scanned: recovery,
+                    lanes: mesh,
                 },
             )?;
         }
         self.gather(self.order_senders.len()).await
     }
 
-    /// Drains every core: accepts no more, answers what is in flight, flushes and closes.
+    /// Shuts down all cores: transfers leaderships, stops accepting, completes the requests in
+    /// flight, then flushes and closes the logs.
     ///
     /// # Errors
-    /// What failed. What was acknowledged is safe all the same.
+    /// If a core fails. Acknowledged records are safe in any case.
     pub(crate) async fn stop(&mut self) -> Result<(), Error> {
         self.all(|| Order::HandOver).await?;
         self.all(|| Order::Linger).await?;
@@ -226,15 +235,16 @@ impl<'a> Supervisor<'a> {
         }
         self.gather(self.order_senders.len()).await?;
         self.machine.join_cores();
-        if let Some(power) = self.power.take() {
-            power.end(self.rt).await;
+        if let Some(marker) = self.power.take() {
+            marker.end(self.rt).await;
         }
         Ok(())
     }
 
-    /// Waits for the next report that is news: statistics are kept for [`Supervisor::stats`].
-    /// Cancel-safe. While the cores serve, it returns only if one has failed.
-    pub(crate) async fn next(&mut self) -> Result<Report, Error> {
+    /// Waits for the next reply to a command. Statistics that arrive meanwhile are stored for
+    /// [`Supervisor::stats`]. While the cores serve, it returns only if one has failed.
+    /// Cancel-safe.
+    pub(crate) async fn next/*>next_reply*/(&mut self) -> Result<Report, Error> {
         loop {
             match self.reports.recv_async().await {
                 Ok(Report::CoreStats(core, stats)) => {
@@ -253,21 +263,21 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// After a loss of power: whether the leaders have sent again what was lost.
-    fn check_repaired(&mut self) {
-        let is_whole = |stats: &Option<CoreStats>| {
+    /// Clears the record of a power loss once the leaders have resent all that was lost.
+    fn check_repaired/*>clear_power_loss_if_repaired*/(&mut self) {
+        let is_repaired = |stats: &Option<CoreStats>| {
             let stats = stats.as_ref();
             stats.is_some_and(|stats| stats.broker.forgetful == 0)
         };
-        if let Some(power) = &mut self.power
-            && self.stats.iter().all(is_whole)
+        if let Some(marker) = &mut self.power
+            && self.stats.iter().all(is_repaired)
         {
-            power.is_made_up_for(self.rt);
+            marker.is_made_up_for(self.rt);
         }
     }
 
-    /// Why `/ready` waits although the cores serve.
-    pub(crate) fn unready(&self) -> Option<String> {
+    /// Returns why `/ready` fails although the cores serve: a split brain, or pending repairs.
+    pub(crate) fn unready/*>unready_reason*/(&self) -> Option<String> {
         let cores = self.stats.iter().flatten();
         let waiting = cores.filter(|core| core.awaits_repair);
         let replicas: u64 = waiting.map(|core| core.broker.forgetful).sum();
@@ -277,29 +287,33 @@ impl<'a> Supervisor<'a> {
         self.plan.split_brain.refusal().or(repairs)
     }
 
-    /// What the cores measure while they serve.
+    /// Returns the receiver of the metric samples that serving cores send.
     pub(crate) fn samples(&self) -> flume::Receiver<(CoreId, Sample)> {
         self.samples.clone()
     }
 
+    /// Returns the latest statistics of each core. `None` before the core serves.
     pub(crate) fn stats(&self) -> &[Option<CoreStats>] {
         &self.stats
     }
 
-    async fn gather(&mut self, count: usize) -> Result<(), Error> {
+    /// Waits for `count` replies, or for the first failure.
+    async fn gather/*>await_replies*/(&mut self, count: usize) -> Result<(), Error> {
         for _ in 0..count {
             self.next().await?;
         }
         Ok(())
     }
 
-    fn order(&self, core: usize, order: Order) -> Result<(), Error> {
-        let sent = self.order_senders[core].send(order);
+    /// Sends a command to one core without waiting for the reply.
+    fn order/*>send_command*/(&self, core: usize, command: Order) -> Result<(), Error> {
+        let sent = self.order_senders[core].send(command);
         sent.map_err(|_| Error::new(format!("core {core} has ended")))
     }
 }
 
-async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Placement>, Error> {
+/// Reads the file that assigns journals to cores. `None` if it doesn't exist.
+async fn load/*>load_placement*/(rt: &Runtime, dir: &Path) -> Result<Option<Placement>, Error> {
     let path = dir.join("placement");
     Placement::load(rt, dir)
         .await

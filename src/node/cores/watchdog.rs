@@ -1,51 +1,58 @@
-//! Whether every core makes progress, as its heartbeat tells.
+//! Detects stuck cores by their heartbeats.
 
 use std::time::{Duration, Instant};
 
 use corelog_rt::Heartbeats;
 
-/// A core that has not turned for this long is stuck. It beats four times a second when idle.
+/// A core is stuck if its executor has not turned for this long. An idle one turns four times per
+/// second.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
-struct Beat {
+/// The last progress that the watchdog has seen on one core.
+struct Beat/*>CoreProgress*/ {
+    /// The count of executor turns at the last check.
     turns: u64,
-    since: Instant,
-    told: bool,
+    /// When the watchdog last saw `turns` change.
+    since/*>changed_at*/: Instant,
+    told/*>is_stall_logged*/: bool,
 }
 
+/// Detects cores whose executor makes no progress.
 pub(crate) struct Watchdog {
-    beats: Heartbeats,
-    seen: Vec<Beat>,
+    beats/*>heartbeats*/: Heartbeats,
+    /// The last progress of each core.
+    seen/*>progress*/: Vec<Beat>,
 }
 
 impl Watchdog {
-    pub(crate) fn new(beats: Heartbeats, now: Instant) -> Self {
-        let seen = beats.cores().map(|_| Beat {
+    pub(crate) fn new(heartbeats: Heartbeats, now: Instant) -> Self {
+        let cores = heartbeats.cores().map(|_| Beat {
             turns: 0,
             since: now,
             told: false,
         });
         Self {
-            seen: seen.collect(),
-            beats,
+            seen: cores.collect(),
+            beats: heartbeats,
         }
     }
 
-    /// Which cores have turned lately. A core that begins to be stuck is logged, once.
-    pub(crate) fn look(&mut self, now: Instant) -> Vec<bool> {
+    /// Returns for each core whether it has made progress recently. Logs each stall once.
+    pub(crate) fn look/*>check*/(&mut self, now: Instant) -> Vec<bool> {
         let turns: Vec<u64> = self
             .beats
             .cores()
-            .map(|c| self.beats.turns(c).unwrap_or(0))
+            .map(|core| self.beats.turns(core).unwrap_or(0))
             .collect();
-        let seen = self.seen.iter_mut().zip(turns).enumerate();
-        seen.map(|(core, (beat, turns))| beat.look(core, turns, now))
+        let cores = self.seen.iter_mut().zip(turns).enumerate();
+        cores.map(|(core, (progress, turns))| progress.look(core, turns, now))
             .collect()
     }
 }
 
 impl Beat {
-    fn look(&mut self, core: usize, turns: u64, now: Instant) -> bool {
+    /// Records the core's current count of turns, and returns whether the core is alive.
+    fn look/*>update*/(&mut self, core: usize, turns: u64, now: Instant) -> bool {
         if turns != self.turns {
             *self = Beat {
                 turns,
@@ -69,14 +76,14 @@ mod tests {
     #[test]
     fn stuck_until_it_turns_again() {
         let start = Instant::now();
-        let mut beat = Beat {
+        let mut progress = Beat {
             turns: 0,
             since: start,
             told: false,
         };
-        assert!(beat.look(0, 1, start));
-        assert!(beat.look(0, 1, start + STUCK_AFTER / 2));
-        assert!(!beat.look(0, 1, start + STUCK_AFTER));
-        assert!(beat.look(0, 2, start + STUCK_AFTER * 2));
+        assert!(progress.look(0, 1, start));
+        assert!(progress.look(0, 1, start + STUCK_AFTER / 2));
+        assert!(!progress.look(0, 1, start + STUCK_AFTER));
+        assert!(progress.look(0, 2, start + STUCK_AFTER * 2));
     }
 }

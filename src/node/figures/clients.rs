@@ -1,4 +1,4 @@
-//! The figures of the clients that cost most.
+//! The metrics of the clients that cause the most load.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,17 +8,19 @@ use corelog_metrics::{ClientFigures, NAMED_MAX, REST, Ranked, Ranking};
 
 use super::sampling::Interval;
 
-/// A client without a connection is named for so many seconds more, so that a scrape sees its last requests.
-const GONE_SECONDS_MAX: f64 = 300.0;
-/// A core needs about so many seconds to send a byte. That work lies outside of a request's own time.
+/// How long a disconnected client keeps its row, so that a scrape sees its last requests.
+const GONE_SECONDS_MAX/*>DISCONNECTED_SECONDS_MAX*/: f64 = 300.0;
+/// The approximate CPU time to send one byte. A request's measured time doesn't include it.
 const SECONDS_PER_SENT_BYTE: f64 = 0.3e-9;
 
-pub(super) struct Clients {
+/// Sums each client's usage over all cores, and selects the clients that get their own row.
+pub(super) struct Clients/*>ClientAggregator*/ {
     ranking: Ranking<Arc<ClientName>>,
-    /// The named ones: for how many seconds each has been gone, and where it was.
+    /// The clients that have their own row: the seconds since each was last sampled, and a zero
+    /// cost that holds its last address.
     named: HashMap<Arc<ClientName>, (f64, ClientCost)>,
-    /// Once there was a rest, its row stays.
-    has_rest: bool,
+    /// Whether the row that sums all other clients exists. Once it appears, it stays.
+    has_rest/*>has_rest_row*/: bool,
 }
 
 impl Clients {
@@ -30,45 +32,48 @@ impl Clients {
         }
     }
 
-    pub(super) fn figures(&mut self, seconds: f64, cores: &[Interval]) -> Vec<ClientFigures> {
-        let mut all = std::mem::take(&mut self.named);
+    /// Returns the rows for an interval of `seconds`: the costliest clients, then the sum of the
+    /// rest.
+    pub(super) fn figures/*>aggregate*/(&mut self, seconds: f64, cores: &[Interval]) -> Vec<ClientFigures> {
+        let mut clients = std::mem::take(&mut self.named);
         let mut rest = ClientCost::default();
-        all.values_mut().for_each(|(gone, _)| *gone += seconds);
+        clients.values_mut().for_each(|(absent_seconds, _)| *absent_seconds += seconds);
         for (name, cost) in cores.iter().flat_map(|core| &core.requests.clients) {
             let Some(name) = name else {
                 add(&mut rest, cost);
                 continue;
             };
-            let (gone, sum) = all.entry(Arc::clone(name)).or_default();
-            *gone = 0.0;
+            let (absent_seconds, sum) = clients.entry(Arc::clone(name)).or_default();
+            *absent_seconds = 0.0;
             add(sum, cost);
         }
-        all.retain(|_, (gone, _)| *gone <= GONE_SECONDS_MAX);
-        let rows = all.into_iter().map(|(name, (gone, cost))| Ranked {
+        clients.retain(|_, (absent_seconds, _)| *absent_seconds <= GONE_SECONDS_MAX);
+        let rows = clients.into_iter().map(|(name, (absent_seconds, cost))| Ranked {
             key: Arc::clone(&name),
             size: 0.0,
             activity: cost.busy.as_secs_f64() + cost.sent_bytes as f64 * SECONDS_PER_SENT_BYTE,
-            row: (name, gone, cost),
+            row: (name, absent_seconds, cost),
         });
         let (named, others) = self.ranking.split(seconds, rows);
         others.iter().for_each(|(.., cost)| add(&mut rest, cost));
         self.has_rest |= rest.requests > 0;
-        let mut figures = Vec::new();
-        for (name, gone, cost) in named {
-            figures.push(row(name.principal.as_str(), &name.id, &cost));
+        let mut metrics = Vec::new();
+        for (name, absent_seconds, cost) in named {
+            metrics.push(row(name.principal.as_str(), &name.id, &cost));
             let idle = ClientCost {
                 address: cost.address,
                 ..ClientCost::default()
             };
-            self.named.insert(name, (gone, idle));
+            self.named.insert(name, (absent_seconds, idle));
         }
         rest.address = None;
-        figures.extend(self.has_rest.then(|| row(REST, REST, &rest)));
-        figures
+        metrics.extend(self.has_rest.then(|| row(REST, REST, &rest)));
+        metrics
     }
 }
 
-fn add(sum: &mut ClientCost, cost: &ClientCost) {
+/// Adds `cost` to `sum`, and keeps the most recent address.
+fn add/*>add_cost*/(sum: &mut ClientCost, cost: &ClientCost) {
     sum.address = cost.address.or(sum.address);
     sum.connections += cost.connections;
     sum.requests += cost.requests;
@@ -79,7 +84,8 @@ fn add(sum: &mut ClientCost, cost: &ClientCost) {
     sum.busy += cost.busy;
 }
 
-fn row(principal: &str, client_id: &str, cost: &ClientCost) -> ClientFigures {
+/// Converts a client's usage to its row of metrics.
+fn row/*>client_row*/(principal: &str, client_id: &str, cost: &ClientCost) -> ClientFigures {
     ClientFigures {
         principal: principal.to_owned(),
         client_id: client_id.to_owned(),

@@ -1,4 +1,4 @@
-//! The figures of the cluster and of the other nodes.
+//! The metrics of the cluster and of the other nodes.
 
 use corelog_base::NodeId;
 use corelog_broker::sample::{self, ClusterSample, ElectionReason};
@@ -7,63 +7,68 @@ use corelog_metrics::{ClusterFigures, Count, Degraded, PeerFigures};
 
 use super::sampling::Interval;
 
-const ELECTIONS: [(ElectionReason, &str); 4] = [
+/// The metric label of each reason for an election.
+const ELECTIONS/*>ELECTION_REASON_LABELS*/: [(ElectionReason, &str); 4] = [
     (ElectionReason::Start, "start"),
     (ElectionReason::Transfer, "transfer"),
     (ElectionReason::LeaderLost, "leader_lost"),
     (ElectionReason::Timeout, "timeout"),
 ];
 
-const MOVES: [(MoveReason, &str); 4] = [
+/// The metric label of each reason for a reassignment.
+const MOVES/*>MOVE_REASON_LABELS*/: [(MoveReason, &str); 4] = [
     (MoveReason::Asked, "requested"),
     (MoveReason::Drain, "drain"),
     (MoveReason::Replicas, "replicas"),
     (MoveReason::Balance, "balance"),
 ];
 
-pub(super) fn degraded(counted: &sample::Degraded) -> Degraded {
+/// Converts the broker's counts of degraded partitions to the type of `corelog_metrics`.
+pub(super) fn degraded/*>degraded_counts*/(counts: &sample::Degraded) -> Degraded {
     Degraded {
-        offline: counted.offline,
-        under_replicated: counted.under_replicated,
-        below_min_isr: counted.below_min_isr,
+        offline: counts.offline,
+        under_replicated: counts.under_replicated,
+        below_min_isr: counts.below_min_isr,
     }
 }
 
-pub(super) fn figures(cluster: &ClusterSample, cores: &[Interval]) -> ClusterFigures {
+/// Computes the cluster's size, controller, degraded partitions, elections and reassignments.
+pub(super) fn figures/*>cluster_metrics*/(cluster: &ClusterSample, cores: &[Interval]) -> ClusterFigures {
     let image = &cluster.image;
     let elections = ELECTIONS.map(|(reason, name)| {
-        let won = cores.iter().filter_map(|c| c.broker.elections.get(&reason));
+        let won = cores.iter().filter_map(|core| core.broker.elections.get(&reason));
         let name = name.to_owned();
         let count = won.sum();
         Count { name, count }
     });
     let moving = MOVES.map(|(reason, name)| Count {
         name: name.to_owned(),
-        count: image.moves().filter(|(.., m)| m.reason == reason).count() as u64,
+        count: image.moves().filter(|(.., reassignment)| reassignment.reason == reason).count() as u64,
     });
-    let mut all = Degraded::default();
+    let mut total = Degraded::default();
     for topic in cluster.degraded.values() {
-        all += degraded(topic);
+        total += degraded(topic);
     }
-    // As `cluster health` counts.
-    let least = u32::from(cluster.is_metadata_under_replicated);
-    all.under_replicated = all.under_replicated.max(least);
+    // Like `cluster health`, count at least one if the metadata is under-replicated.
+    let count_min = u32::from(cluster.is_metadata_under_replicated);
+    total.under_replicated = total.under_replicated.max(count_min);
     ClusterFigures {
         nodes: u32::try_from(image.nodes().count()).unwrap_or(u32::MAX),
         controller: cluster.controller.map(|node| node.0),
         has_quorum: cluster.has_quorum,
         partitions: u32::try_from(image.partition_count()).unwrap_or(u32::MAX),
         led: cluster.led,
-        degraded: all,
+        degraded: total,
         elections: elections.into(),
         moving: moving.into(),
         reads_long_reports: image.level() >= LEVEL_OF_LONG_REPORTS,
     }
 }
 
-pub(super) fn peers(me: NodeId, cluster: &ClusterSample, cores: &[Interval]) -> Vec<PeerFigures> {
-    let others = cluster.image.nodes().map(|node| node.id);
-    let peers = others.filter(|node| *node != me).map(|node| {
+/// Computes the reachability and the replication lag of each other node.
+pub(super) fn peers/*>peer_metrics*/(local_node: NodeId, cluster: &ClusterSample, cores: &[Interval]) -> Vec<PeerFigures> {
+    let nodes = cluster.image.nodes().map(|node| node.id);
+    let peers = nodes.filter(|node| *node != local_node).map(|node| {
         let lags = || cores.iter().filter_map(|core| core.broker.lags.get(&node));
         let time = lags().map(|lag| lag.time).max().unwrap_or_default();
         PeerFigures {

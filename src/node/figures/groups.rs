@@ -1,4 +1,4 @@
-//! The lag of the groups that this node coordinates: their offsets against the high watermarks, and the records' ages.
+//! Computes the lag of the groups that this node coordinates, in records and in seconds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,49 +12,72 @@ use corelog_metrics::{Arrivals, Group, NAMED_MAX, REST, Ranked, Ranking, lag_rec
 
 use super::sampling::Interval;
 
-/// A longer name is cut, and groups whose names begin alike are then one.
-const NAME_BYTES_MAX: usize = 256;
-/// A partition whose end nobody has told for so many seconds is forgotten, unless a group has an offset in it.
-const UNSEEN_MAX: f64 = 600.0;
+/// Longer group names are truncated. Groups that then have the same name share a row.
+const NAME_BYTES_MAX/*>GROUP_NAME_BYTES_MAX*/: usize = 256;
+/// A partition is dropped after this long without a sample of its high watermark, unless a group
+/// has an offset in it.
+const UNSEEN_MAX/*>UNSEEN_SECONDS_MAX*/: f64 = 600.0;
 
-pub(super) struct Groups {
+/// Computes the lag of consumer groups and share groups from sampled offsets and high watermarks.
+pub(super) struct Groups/*>GroupLagTracker*/ {
     cores: Vec<Coordinated>,
+    /// The partitions whose high watermarks were sampled recently, or that a group reads.
     partitions: HashMap<PartitionKey, Watched>,
+    /// Selects the groups with the largest lag, which get their own row.
     ranking: Ranking<String>,
 }
 
-/// The groups of one core.
+/// One instant on both clocks that the computation of lag needs.
+#[derive(Clone, Copy)]
+pub(super) struct SampleTime {
+    /// Monotonic seconds since the collector started.
+    pub(super) seconds: f64,
+    /// Milliseconds since the Unix epoch, to compare with the times of commits.
+    pub(super) wall_ms: i64,
+}
+
+/// The lags of the groups that one core coordinates.
 #[derive(Default)]
-struct Coordinated {
-    /// A sample that waits for the next high watermarks, with its time in seconds and by the wall clock.
-    waiting: Option<((f64, i64), GroupsSample)>,
-    /// When the last sample came that was measured, and the lags in it.
-    sampled: f64,
+struct Coordinated/*>CoreGroups*/ {
+    /// A sample of offsets that waits for the next high watermarks, with its time of arrival.
+    waiting/*>pending*/: Option<(SampleTime, GroupsSample)>,
+    /// When the last evaluated sample arrived, in seconds.
+    sampled/*>sampled_at*/: f64,
+    /// The lag of each group in the last evaluated sample, by group name.
     lags: HashMap<String, Lag>,
-    by_partition: Arc<[PartitionLag]>,
-    /// Since when the members of a group read a topic, at most.
-    reading: HashMap<(Arc<str>, TopicId), f64>,
+    /// The lag per group and partition in the last evaluated sample.
+    by_partition/*>partition_lags*/: Arc<[PartitionLag]>,
+    /// The earliest time, in seconds, since which a group's members may have read a topic.
+    reading/*>reading_since*/: HashMap<(Arc<str>, TopicId), f64>,
 }
 
-struct Watched {
+/// A partition's offset range and its history, against which lag is measured.
+struct Watched/*>TrackedPartition*/ {
     log_start: Offset,
+    /// When the high watermark passed each offset.
     arrivals: Arrivals,
-    /// As [`corelog_broker::sample::ReplicaSample::records_end`].
+    /// The offset after the last record that is not a transaction marker, if known.
     records_end: Option<Offset>,
-    /// When a group last had an offset here.
-    wanted: f64,
+    /// When a group last had an offset in this partition, in seconds.
+    wanted/*>used_at*/: f64,
 }
 
+/// A group's lag in one partition, or combined over several.
 #[derive(Clone, Copy, Default)]
-struct Lag {
+struct Lag/*>GroupLag*/ {
+    /// The number of members. `None` for a share group.
     members: Option<u32>,
+    /// The number of records that the group has not consumed.
     records: u64,
+    /// The age of the oldest record that the group has not consumed.
     seconds: f64,
+    /// Whether a partition's current end is unknown, so that the lag is only a lower bound.
     is_partial: bool,
+    /// How long the members have committed nothing although records were waiting.
     uncommitted_seconds: f64,
     last_commit: Option<TimestampMs>,
-    /// With its records.
-    worst: Option<(u64, PartitionKey)>,
+    /// The largest lag in records, and the partition that has it.
+    worst/*>worst_partition*/: Option<(u64, PartitionKey)>,
 }
 
 impl Groups {
@@ -66,39 +89,43 @@ impl Groups {
         }
     }
 
-    pub(super) fn take(&mut self, at: (f64, i64), core: usize, sample: GroupsSample) {
+    /// Stores a core's sample of committed offsets, and the partition ends that came with it.
+    pub(super) fn take/*>add_sample*/(&mut self, time: SampleTime, core: usize, sample: GroupsSample) {
         for (key, end) in &sample.ends {
-            let watched = self.watch(at.0, *key, *end);
-            watched.log_start = *sample.starts.get(key).unwrap_or(&watched.log_start);
-            watched.records_end = None;
+            let tracked = self.watch(time.seconds, *key, *end);
+            tracked.log_start = *sample.starts.get(key).unwrap_or(&tracked.log_start);
+            tracked.records_end = None;
         }
-        self.cores[core].waiting = Some((at, sample));
+        self.cores[core].waiting = Some((time, sample));
     }
 
-    /// The named groups and the others.
-    pub(super) fn figures(
+    /// Evaluates the pending samples for the interval of `seconds` that ends at `now`. Returns the
+    /// top groups with one row for the rest, and then the groups of that rest.
+    pub(super) fn figures/*>aggregate*/(
         &mut self,
-        (now, seconds): (f64, f64),
+        now: f64,
+        seconds: f64,
         cores: &[Interval],
         image: &Image,
     ) -> (Vec<Group>, Vec<Group>) {
         let replicas = cores.iter().flat_map(|core| &core.broker.replicas);
         for replica in replicas.filter(|replica| replica.is_in_sync) {
-            let watched = self.watch(now, replica.key, replica.high_watermark);
-            (watched.log_start, watched.records_end) = (replica.log_start, replica.records_end);
+            let tracked = self.watch(now, replica.key, replica.high_watermark);
+            tracked.log_start = replica.log_start;
+            tracked.records_end = replica.records_end;
         }
         for core in &mut self.cores {
             core.measure(now, &mut self.partitions);
         }
-        self.partitions.retain(|key, watched| {
-            let is_used = now - watched.arrivals.looked().max(watched.wanted) < UNSEEN_MAX;
+        self.partitions.retain(|key, tracked| {
+            let is_used = now - tracked.arrivals.looked().max(tracked.wanted) < UNSEEN_MAX;
             is_used && image.topic(key.topic).is_some()
         });
-        let mut all: HashMap<&String, Lag> = HashMap::new();
+        let mut lags: HashMap<&String, Lag> = HashMap::new();
         for (name, lag) in self.cores.iter().flat_map(|core| &core.lags) {
-            all.entry(name).or_default().add(lag);
+            lags.entry(name).or_default().add(lag);
         }
-        let rows = all.into_iter().map(|(name, lag)| Ranked {
+        let rows = lags.into_iter().map(|(name, lag)| Ranked {
             key: name.clone(),
             size: lag.records as f64,
             activity: 0.0,
@@ -113,48 +140,52 @@ impl Groups {
         (named.collect(), rest.into_iter().map(row).collect())
     }
 
-    pub(super) fn by_partition(&self) -> Vec<Arc<[PartitionLag]>> {
+    /// Returns each core's latest lags per group and partition.
+    pub(super) fn by_partition/*>partition_lags*/(&self) -> Vec<Arc<[PartitionLag]>> {
         self.cores
             .iter()
             .map(|core| Arc::clone(&core.by_partition))
             .collect()
     }
 
-    fn watch(&mut self, now: f64, key: PartitionKey, end: Offset) -> &mut Watched {
-        let watched = self.partitions.entry(key).or_insert_with(|| Watched {
+    /// Records that the partition ends at `end` now, and starts to track it if it is new.
+    fn watch/*>record_high_watermark*/(&mut self, now: f64, key: PartitionKey, end: Offset) -> &mut Watched {
+        let tracked = self.partitions.entry(key).or_insert_with(|| Watched {
             log_start: Offset(0),
             arrivals: Arrivals::new(now, end.0),
             records_end: None,
             wanted: now,
         });
-        watched.arrivals.look(now, end.0);
-        watched
+        tracked.arrivals.look(now, end.0);
+        tracked
     }
 }
 
 impl Coordinated {
-    fn measure(&mut self, now: f64, partitions: &mut HashMap<PartitionKey, Watched>) {
-        let Some(((at, wall_ms), sample)) = self.waiting.take() else {
+    /// Computes the lags from the pending sample, if there is one.
+    fn measure/*>update_lags*/(&mut self, now: f64, partitions: &mut HashMap<PartitionKey, Watched>) {
+        let Some((time, sample)) = self.waiting.take() else {
             return;
         };
-        let before = std::mem::take(&mut self.reading);
+        let previous = std::mem::take(&mut self.reading);
         let mut lags: HashMap<&str, Lag> = HashMap::new();
         let mut by_partition = Vec::new();
         for row in sample.pages.iter().flatten() {
-            let mut since = 0.0;
+            let mut reading_since = 0.0;
             if row.members > Some(0) {
                 let reader = (Arc::clone(&row.group), row.topic);
-                since = before.get(&reader).copied().unwrap_or(self.sampled);
-                self.reading.insert(reader, since);
+                // New members have started at some time after the previous sample.
+                reading_since = previous.get(&reader).copied().unwrap_or(self.sampled);
+                self.reading.insert(reader, reading_since);
             }
             let name = &row.group[..row.group.floor_char_boundary(NAME_BYTES_MAX)];
             let sum = lags.entry(name).or_default();
             sum.members = sum.members.max(row.members);
-            let watched = partitions.get_mut(&key(row));
+            let tracked = partitions.get_mut(&key(row));
             // An end from before this sample only gives a lower bound.
-            let current = watched.as_ref().filter(|one| one.arrivals.looked() >= at);
-            let end = current.map(|one| Offset(one.arrivals.end()));
-            let lag = watched.map(|watched| watched.lag((now, wall_ms), since, row));
+            let current = tracked.as_ref().filter(|partition| partition.arrivals.looked() >= time.seconds);
+            let end = current.map(|partition| Offset(partition.arrivals.end()));
+            let lag = tracked.map(|tracked| tracked.lag(now, time.wall_ms, reading_since, row));
             sum.add(&lag.unwrap_or_default());
             sum.is_partial |= end.is_none();
             let lag = end.and(lag);
@@ -171,36 +202,38 @@ impl Coordinated {
         }
         self.by_partition = by_partition.into();
         let lags = lags.into_iter().map(|(name, lag)| (name.to_owned(), lag));
-        (self.sampled, self.lags) = (at, lags.collect());
+        self.sampled = time.seconds;
+        self.lags = lags.collect();
     }
 }
 
-fn key(row: &Progress) -> PartitionKey {
+fn key/*>partition_key*/(row: &Progress) -> PartitionKey {
     let topic = row.topic;
     let partition = row.partition;
     PartitionKey { topic, partition }
 }
 
 impl Watched {
-    /// The group's members have read the topic `since` then.
-    fn lag(&mut self, (now, wall_ms): (f64, i64), since: f64, row: &Progress) -> Lag {
+    /// Computes one group's lag in this partition, and marks the partition as used. `reading_since`
+    /// is when the group's members started to read the topic.
+    fn lag/*>group_lag*/(&mut self, now: f64, wall_ms: i64, reading_since: f64, row: &Progress) -> Lag {
         self.wanted = now;
         let end = self.arrivals.end();
-        let offsets = lag_records(row.offset.map(|at| at.0), self.log_start.0..end);
-        let first = end - offsets.cast_signed();
+        let offsets = lag_records(row.offset.map(|offset| offset.0), self.log_start.0..end);
+        let first_unread = end - offsets.cast_signed();
         let records = offsets.saturating_sub(row.done);
-        // Some clients never commit past the marker that ends a transaction. Where it is not known what the last offset
-        // holds, it may be such a marker.
-        let waits = records > 0 && first < self.records_end.map_or(end - 1, |end| end.0);
-        let age = self.arrivals.age(now, first).filter(|_| waits);
+        // Some clients never commit past the marker that ends a transaction. If the content of the
+        // last offset is unknown, assume that it is such a marker.
+        let has_unread = records > 0 && first_unread < self.records_end.map_or(end - 1, |end| end.0);
+        let age = self.arrivals.age(now, first_unread).filter(|_| has_unread);
         let mut seconds = age.unwrap_or(0.0).max(0.0);
         if row.offset.is_none() {
             // The members may have started at the end, so only later records are known to wait for them.
-            seconds = seconds.min(self.arrivals.age_since(now, since).unwrap_or(0.0));
+            seconds = seconds.min(self.arrivals.age_since(now, reading_since).unwrap_or(0.0));
         }
-        let pause = match (row.members, row.committed_at) {
+        let since_commit = match (row.members, row.committed_at) {
             (None, _) => 0.0,
-            (_, Some(at)) => wall_ms.saturating_sub(at.0) as f64 / 1e3,
+            (_, Some(time)) => wall_ms.saturating_sub(time.0) as f64 / 1e3,
             (_, None) => seconds,
         };
         Lag {
@@ -208,7 +241,7 @@ impl Watched {
             records,
             seconds,
             is_partial: false,
-            uncommitted_seconds: pause.min(seconds).min(now - since),
+            uncommitted_seconds: since_commit.min(seconds).min(now - reading_since),
             last_commit: row.committed_at,
             worst: (records > 0).then_some((records, key(row))),
         }
@@ -216,7 +249,8 @@ impl Watched {
 }
 
 impl Lag {
-    fn add(&mut self, other: &Self) {
+    /// Combines two lags: records are summed, and times take the maximum.
+    fn add/*>merge*/(&mut self, other: &Self) {
         self.members = self.members.max(other.members);
         self.records = self.records.saturating_add(other.records);
         self.seconds = self.seconds.max(other.seconds);
@@ -226,7 +260,8 @@ impl Lag {
         self.worst = self.worst.max(other.worst);
     }
 
-    fn figures(&self, name: &str, image: &Image) -> Group {
+    /// Converts the lag to the metrics row of the group `name`.
+    fn figures/*>to_row*/(&self, name: &str, image: &Image) -> Group {
         let topic = self.worst.and_then(|(_, key)| image.topic(key.topic));
         Group {
             id: name.to_owned(),
@@ -235,7 +270,7 @@ impl Lag {
             lag_seconds: self.seconds.round() as u64,
             is_lag_partial: self.is_partial,
             uncommitted_seconds: self.uncommitted_seconds as u64,
-            last_commit_ms: self.last_commit.map(|at| at.0),
+            last_commit_ms: self.last_commit.map(|time| time.0),
             topic: topic.map(|topic| topic.name.clone()),
             trend_records_per_minute: None,
         }

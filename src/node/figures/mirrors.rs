@@ -1,4 +1,5 @@
-//! Judges the mirrored partitions that one core leads. Health's warnings, metrics and hints all follow from this.
+//! Derives the state of the mirrored partitions that one core leads. Health warnings, metrics and
+//! hints all follow from that state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,49 +11,59 @@ use corelog_cluster::Image;
 use corelog_metrics::words::{printable, seconds};
 use corelog_metrics::{Hint, Mirror, MirrorState};
 
-/// An older report no longer tells the lag. From then on, the partition waits.
-const FRESH_MAX: Duration = Duration::from_secs(15);
+/// The lag in an older report of the mirror process is not used, and the partition counts as
+/// waiting.
+const FRESH_MAX/*>REPORT_AGE_MAX*/: Duration = Duration::from_secs(15);
+/// The health warning that the mirror's retention hold will end soon.
 const HOLD_ENDING: FindingKind = FindingKind::warning("mirror_hold_ending");
+/// The health warning that the mirror's retention hold has ended.
 const HOLD_ENDED: FindingKind = FindingKind::warning("mirror_hold_ended");
+/// The health warning that topics match a mirror's patterns, but are not mirrored.
 const UNMIRRORED: FindingKind = FindingKind::warning("mirror_incomplete");
-/// So many topics without a mirror are named. The rest is counted.
+/// How many unmirrored topics a warning names. It only counts the others.
 const UNMIRRORED_NAMED_MAX: usize = 3;
 
+/// Samples the mirrored partitions that one core leads, and maintains their health warnings.
 #[derive(Default)]
-pub(super) struct Mirrors {
-    /// Since when a partition has lacked news of the other cluster, while this core has led it.
-    waiting: BTreeMap<GroupId, Monotonic>,
-    warned: Vec<(FindingKind, Subject)>,
+pub(super) struct Mirrors/*>MirrorSampler*/ {
+    /// Since when each partition has had no update from the other cluster while this core led it.
+    waiting/*>waiting_since*/: BTreeMap<GroupId, Monotonic>,
+    /// The warnings of the last sample, which the next sample clears.
+    warned/*>active_warnings*/: Vec<(FindingKind, Subject)>,
 }
 
-struct Led {
+/// A partition of a mirrored topic that this core leads.
+struct Led/*>MirroredPartition*/ {
     key: PartitionKey,
     group: GroupId,
     role: Role,
+    /// Whether a mirror process must run: the topic is a mirror, or has reverse mirroring.
     needs_process: bool,
-    figures: Mirror,
+    /// The partition's row of metrics, still without state and lag.
+    figures/*>metrics*/: Mirror,
 }
 
 impl Mirrors {
-    /// Gives the figures of each partition, and replaces this core's warnings.
+    /// Returns the metrics of each mirrored partition, and replaces this core's warnings.
     pub(super) async fn sample(
         &mut self,
         broker: &Broker,
         replicas: &[ReplicaSample],
     ) -> Vec<Mirror> {
-        let led = broker.image(|image| led(image, replicas));
-        let standings = if led.is_empty() {
+        let partitions = broker.image(|image| led(image, replicas));
+        let statuses = if partitions.is_empty() {
             Vec::new()
         } else {
             broker
-                .mirror_standings(led.iter().map(|one| one.key).collect())
+                .mirror_standings(partitions.iter().map(|partition| partition.key).collect())
                 .await
         };
         let now = broker.runtime().now();
-        let before = std::mem::take(self);
-        for (kind, subject) in before.warned {
+        let previous = std::mem::take(self);
+        for (kind, subject) in previous.warned {
             broker.put_finding(kind, subject, None);
         }
+        // This warning concerns the whole cluster, so one core reports it.
         if broker.core().0 == 0
             && let Some(message) = broker.image(unmirrored_warning)
         {
@@ -62,38 +73,38 @@ impl Mirrors {
             .image(Image::cluster_id)
             .map(|id| id.to_string())
             .unwrap_or_default();
-        let judged = led.into_iter().zip(standings).map(|(one, standing)| {
-            let since = before.waiting.get(&one.group).copied().unwrap_or(now);
-            let subject = Subject::Group(one.group);
-            let standing = standing.unwrap_or_default();
+        let rows = partitions.into_iter().zip(statuses).map(|(partition, status)| {
+            let since = previous.waiting.get(&partition.group).copied().unwrap_or(now);
+            let subject = Subject::Group(partition.group);
+            let status = status.unwrap_or_default();
             if let Some((kind, message)) =
-                standing.hold.and_then(|hold| hold_warning(hold, one.role))
+                status.hold.and_then(|hold| hold_warning(hold, partition.role))
             {
                 self.warn(broker, kind, subject, &message);
             }
-            let mut report = standing.report;
+            let mut report = status.report;
             if let Some((report, _)) = &mut report {
-                report.message = report.explain(one.role, &cluster_id);
+                report.message = report.explain(partition.role, &cluster_id);
             }
-            let figures = judge(
-                one.figures,
+            let metrics = judge(
+                partition.figures,
                 report,
-                one.needs_process.then(|| now.since(since)),
+                partition.needs_process.then(|| now.since(since)),
             );
-            if matches!(figures.state, MirrorState::Waiting | MirrorState::Silent) {
-                self.waiting.insert(one.group, since);
+            if matches!(metrics.state, MirrorState::Waiting | MirrorState::Silent) {
+                self.waiting.insert(partition.group, since);
             }
-            if let Some(kind) = Hint::kind_of_mirror(figures.state) {
+            if let Some(kind) = Hint::kind_of_mirror(metrics.state) {
                 self.warn(
                     broker,
                     FindingKind::warning(kind),
                     subject,
-                    &figures.message,
+                    &metrics.message,
                 );
             }
-            figures
+            metrics
         });
-        judged.collect()
+        rows.collect()
     }
 
     /// Shows a warning in health until the next sample.
@@ -104,6 +115,7 @@ impl Mirrors {
     }
 }
 
+/// Returns the health warning for a retention hold that is ending or has ended.
 fn hold_warning(hold: MirrorHold, role: Role) -> Option<(FindingKind, String)> {
     let kind = if hold.state.has_ended() {
         HOLD_ENDED
@@ -125,12 +137,13 @@ fn unmirrored_warning(image: &Image) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-fn led(image: &Image, replicas: &[ReplicaSample]) -> Vec<Led> {
+/// Returns the partitions of mirrored topics that `replicas` lead.
+fn led/*>led_mirrored_partitions*/(image: &Image, replicas: &[ReplicaSample]) -> Vec<Led> {
     if image.topics().all(|topic| topic.mirror().is_none()) {
         return Vec::new();
     }
-    let keys = replicas.iter().filter(|one| one.leads).map(|one| one.key);
-    let led = keys.filter_map(|key| {
+    let keys = replicas.iter().filter(|replica| replica.leads).map(|replica| replica.key);
+    let partitions = keys.filter_map(|key| {
         let topic = image.topic(key.topic)?;
         let target = topic.mirror()?;
         Some(Led {
@@ -147,22 +160,24 @@ fn led(image: &Image, replicas: &[ReplicaSample]) -> Vec<Led> {
             },
         })
     });
-    led.collect()
+    partitions.collect()
 }
 
-/// `report` comes with its age. `waited` is None if the topic needs no process. A report from long before the wait
-/// belongs to an earlier leadership or role, so its age doesn't count.
-fn judge(
-    mut figures: Mirror,
+/// Fills in a partition's state, message and lag from the last `report` and its age. `waited` is
+/// how long the partition has had no update, or `None` if it needs no mirror process.
+fn judge/*>derive_state*/(
+    mut metrics: Mirror,
     report: Option<(MirrorReport, Duration)>,
     waited: Option<Duration>,
 ) -> Mirror {
     let limit = MirrorReport::SILENCE_MAX;
     let (report, age) = report.unwrap_or((MirrorReport::default(), Duration::MAX));
-    let said = |lead: &str| match report.message.trim_end_matches('.') {
-        "" => lead.to_owned(),
-        message => format!("{lead}: {}", printable(message)),
+    let with_details = |summary: &str| match report.message.trim_end_matches('.') {
+        "" => summary.to_owned(),
+        message => format!("{summary}: {}", printable(message)),
     };
+    // A report from long before the wait belongs to an earlier leadership or role, so its age
+    // doesn't count.
     let silence = |waited: Duration| {
         if age <= waited + limit {
             age.max(waited)
@@ -170,37 +185,37 @@ fn judge(
             waited
         }
     };
-    (figures.state, figures.message) =
+    (metrics.state, metrics.message) =
         match ((age < limit).then_some(report.state), waited.map(silence)) {
             (Some(CopyState::Stranded), _) => (
                 MirrorState::Stranded,
-                said("records are stranded at the source"),
+                with_details("records are stranded at the source"),
             ),
             (_, None) => (MirrorState::Idle, String::new()),
-            (Some(CopyState::Stopped), _) => (MirrorState::Stopped, said("mirroring has stopped")),
+            (Some(CopyState::Stopped), _) => (MirrorState::Stopped, with_details("mirroring has stopped")),
             (Some(CopyState::Running), _) if age < FRESH_MAX => {
-                figures.lag_records = Some(report.lag_records);
-                figures.lag_seconds = Some(report.lag.as_secs());
+                metrics.lag_records = Some(report.lag_records);
+                metrics.lag_seconds = Some(report.lag.as_secs());
                 (MirrorState::Running, printable(&report.message))
             }
             (_, Some(time)) if time < limit => (MirrorState::Waiting, String::new()),
             (Some(_), Some(time)) => {
-                let lead = format!(
+                let summary = format!(
                     "the mirror process has retried for {}",
                     seconds(time.as_secs())
                 );
-                (MirrorState::Silent, said(&lead))
+                (MirrorState::Silent, with_details(&summary))
             }
             (None, Some(time)) => {
-                let why = format!(
+                let reason = format!(
                     "no mirror process has reported for {}",
                     seconds(time.as_secs())
                 );
-                (MirrorState::Silent, why)
+                (MirrorState::Silent, reason)
             }
         };
-    figures.skipped_offsets = report.skipped_offsets;
-    figures
+    metrics.skipped_offsets = report.skipped_offsets;
+    metrics
 }
 
 #[cfg(test)]
@@ -210,7 +225,7 @@ mod tests {
     #[test]
     fn silence_takes_30_seconds_and_a_topic_that_needs_a_process() {
         use CopyState::{Retrying, Running, Stopped, Stranded};
-        for (told, waited, expected) in [
+        for (reported, waited, expected) in [
             (None, Some(29), MirrorState::Waiting),
             (None, Some(30), MirrorState::Silent),
             (None, None, MirrorState::Idle),
@@ -226,17 +241,17 @@ mod tests {
             (Some((Stranded, 1)), None, MirrorState::Stranded),
             (Some((Stranded, 30)), None, MirrorState::Idle),
         ] {
-            let report = told.map(|(state, age)| {
+            let report = reported.map(|(state, age)| {
                 let report = MirrorReport {
                     state,
                     ..MirrorReport::default()
                 };
                 (report, Duration::from_secs(age))
             });
-            let found = judge(Mirror::default(), report, waited.map(Duration::from_secs));
-            assert_eq!(found.state, expected, "{told:?} {waited:?}");
+            let metrics = judge(Mirror::default(), report, waited.map(Duration::from_secs));
+            assert_eq!(metrics.state, expected, "{reported:?} {waited:?}");
             assert_eq!(
-                found.lag_records.is_some(),
+                metrics.lag_records.is_some(),
                 expected == MirrorState::Running
             );
         }

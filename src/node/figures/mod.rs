@@ -1,14 +1,15 @@
-//! From the samples of the cores to the [`Figures`](corelog_metrics::Figures) of the node.
+//! Aggregates the samples of the cores into the [metrics](corelog_metrics::Figures) of the node.
 //!
-//! `sampling` and `mirrors` run on each core. All else runs on the housekeeping thread, and asks no core for anything.
+//! `sampling` and `mirrors` run on each core. Everything else runs on the housekeeping thread, and
+//! sends no request to a core.
 
 mod clients;
 mod cluster;
 mod groups;
 mod mirrors;
-mod observer;
+mod observer/*>collector*/;
 #[cfg(test)]
-mod observer_test;
+mod observer_test/*>collector_test*/;
 mod requests;
 mod sampling;
 mod topics;

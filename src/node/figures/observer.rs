@@ -1,4 +1,4 @@
-//! Gathers a sample of each core, and makes the figures of that interval.
+//! Collects one sample per core, and computes the node's metrics for that interval.
 
 use std::time::Duration;
 
@@ -9,26 +9,30 @@ use corelog_log::{WorkKind, WorkSample};
 use corelog_metrics::{BackgroundFigures, CoreFigures, Disk, Figures, Mirror, Recorder};
 
 use super::clients::Clients;
-use super::groups::Groups;
+use super::groups::{Groups, SampleTime};
 use super::sampling::{Interval, Sample};
 use super::topics::{Topics, breakdown};
 use super::{cluster, requests};
 
-/// Without a sample of any core for so long, figures are made all the same.
+/// After this long without new metrics, they are computed even if no core has sent a sample.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-pub(crate) struct Observer {
+/// Combines the samples of all cores into the node's metrics, about once per second.
+pub(crate) struct Observer/*>MetricsCollector*/ {
     node: NodeId,
-    /// The last sample of each core. Its counts are gone once figures were made of it, and its state stays.
+    /// The last sample of each core. Its counters are reset once they are used, and its gauges
+    /// stay.
     cores: Vec<Interval>,
-    /// Which of them have not been used yet.
-    fresh: Vec<bool>,
+    /// For each core, whether its last sample is still unused.
+    fresh/*>is_fresh*/: Vec<bool>,
+    /// The latest sample of the cluster's state.
     cluster: ClusterSample,
-    /// When the last figures were made, since the observer began.
-    made: Duration,
+    /// When metrics were last computed, measured from the start of the collector.
+    made/*>computed_at*/: Duration,
     topics: Topics,
     groups: Groups,
     clients: Clients,
+    /// The per-partition details of the last interval.
     breakdown: Breakdown,
 }
 
@@ -48,23 +52,28 @@ impl Observer {
         }
     }
 
-    /// Gives figures once each core has sent a sample, or one sends its second while another one is stuck. `now` counts
-    /// from when the observer began.
-    pub(crate) fn take(&mut self, now: Duration, core: CoreId, sample: Sample) -> Option<Figures> {
+    /// Stores a sample. Returns new metrics once every core has sent one, or when a core sends its
+    /// second while another is stuck. `now` is measured from the start of the collector.
+    pub(crate) fn take/*>add_sample*/(&mut self, now: Duration, core: CoreId, sample: Sample) -> Option<Figures> {
         let core = usize::from(core.0);
         let mut interval = match sample {
             Sample::Interval(interval) => *interval,
             Sample::Groups(sample) => {
-                self.groups
-                    .take((now.as_secs_f64(), wall_ms()), core, sample);
+                let time = SampleTime {
+                    seconds: now.as_secs_f64(),
+                    wall_ms: wall_ms(),
+                };
+                self.groups.take(time, core, sample);
                 return None;
             }
         };
+        // Use this core's previous sample before it is overwritten.
         let overdue = self.fresh[core].then(|| self.figures(now)).flatten();
         if let Some(cluster) = interval.broker.cluster.take() {
             self.cluster = cluster;
         }
-        (self.cores[core], self.fresh[core]) = (interval, true);
+        self.cores[core] = interval;
+        self.fresh[core] = true;
         if self.fresh.iter().all(|is_fresh| *is_fresh) {
             self.figures(now)
         } else {
@@ -72,38 +81,41 @@ impl Observer {
         }
     }
 
-    /// Gives figures if the cores have long been silent.
-    pub(crate) fn look(&mut self, now: Duration) -> Option<Figures> {
+    /// Returns new metrics if none were computed for [`SILENCE_MAX`].
+    pub(crate) fn look/*>finish_if_overdue*/(&mut self, now: Duration) -> Option<Figures> {
         let is_due = now.saturating_sub(self.made) >= SILENCE_MAX;
         is_due.then(|| self.figures(now)).flatten()
     }
 
-    /// Of the interval of the last figures.
+    /// Takes the per-partition traffic, sizes and lags of the last interval.
     pub(crate) fn take_breakdown(&mut self) -> Breakdown {
         std::mem::take(&mut self.breakdown)
     }
 
-    /// None before the metadata's core has told of the cluster: a figure of 0 would look like a lost quorum.
-    fn figures(&mut self, now: Duration) -> Option<Figures> {
+    /// Computes the metrics from the stored samples, and resets their counters. Returns `None`
+    /// before the first sample of the cluster, because zeros would look like a lost quorum.
+    fn figures/*>finish_interval*/(&mut self, now: Duration) -> Option<Figures> {
         self.cluster.image.node(self.node)?;
-        let waited = now.saturating_sub(std::mem::replace(&mut self.made, now));
-        // A core that was stuck tells of several intervals at once.
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.made, now));
+        // Take the shortest length, because a core that was stuck reports several intervals at
+        // once.
         let lengths = self.cores.iter().map(|core| core.length);
         let length = lengths.filter(|length| !length.is_zero()).min();
         let now = now.as_secs_f64();
-        let seconds = length.unwrap_or(waited).as_secs_f64();
+        let seconds = length.unwrap_or(elapsed).as_secs_f64();
         let traffic = self.topics.figures(seconds, &self.cores, &self.cluster);
         let cores = (0..).zip(&self.cores).zip(traffic.shares);
         let cores = cores.map(|((core, interval), topics)| CoreFigures {
             core,
+            // The lower bound avoids a division by zero for a core without a new sample.
             busy: (interval.busy.as_secs_f64() / interval.length.as_secs_f64().max(0.001)).min(1.0),
             topics,
         });
         let cores = cores.collect();
         let (groups, other_groups) =
             self.groups
-                .figures((now, seconds), &self.cores, &self.cluster.image);
-        let figures = Figures {
+                .figures(now, seconds, &self.cores, &self.cluster.image);
+        let metrics = Figures {
             node: self.node.0,
             at_ms: wall_ms(),
             seconds,
@@ -128,19 +140,20 @@ impl Observer {
         };
         self.fresh.fill(false);
         self.cores.iter_mut().for_each(forget_counts);
-        Some(figures)
+        Some(metrics)
     }
 
-    fn disk_figures(&self) -> Figures {
-        let mut running = None;
+    /// Returns metrics in which only disk space, flush times and background work are set.
+    fn disk_figures/*>disk_metrics*/(&self) -> Figures {
+        let mut longest_running = None;
         let mut flushes = Recorder::default();
         for core in &self.cores {
             let times = &core.broker.flushes;
-            times.ended.iter().for_each(|took| flushes.record(*took, 1));
-            running = times.running.map(|began| core.at.since(began)).max(running);
+            times.ended.iter().for_each(|duration| flushes.record(*duration, 1));
+            longest_running = times.running.map(|began| core.at.since(began)).max(longest_running);
         }
-        let known = self.cores.iter().filter(|core| core.log.disk_bytes > 0);
-        let disk = known.max_by_key(|core| core.at).map(|core| Disk {
+        let with_disk_size = self.cores.iter().filter(|core| core.log.disk_bytes > 0);
+        let disk = with_disk_size.max_by_key(|core| core.at).map(|core| Disk {
             total_bytes: core.log.disk_bytes,
             free_bytes: core.log.disk_free_bytes,
             reserve_bytes: core.log.disk_reserve_bytes,
@@ -149,7 +162,7 @@ impl Observer {
         Figures {
             disk: disk.unwrap_or_default(),
             flushes: flushes.finish(),
-            flush_running_seconds: running.unwrap_or_default().as_secs_f64(),
+            flush_running_seconds: longest_running.unwrap_or_default().as_secs_f64(),
             background: WorkKind::ALL
                 .map(|kind| self.background_figures(kind))
                 .into(),
@@ -157,7 +170,8 @@ impl Observer {
         }
     }
 
-    fn background_figures(&self, kind: WorkKind) -> BackgroundFigures {
+    /// Sums one kind of background work over all cores.
+    fn background_figures/*>background_metrics*/(&self, kind: WorkKind) -> BackgroundFigures {
         let samples = || {
             self.cores
                 .iter()
@@ -165,8 +179,8 @@ impl Observer {
         };
         // A recorder costs thousands of instructions, and most kinds have no work.
         let mut steps: Option<Recorder> = None;
-        for (held, count) in samples().flat_map(|sample| &sample.steps) {
-            steps.get_or_insert_default().record(*held, *count);
+        for (duration, count) in samples().flat_map(|sample| &sample.steps) {
+            steps.get_or_insert_default().record(*duration, *count);
         }
         BackgroundFigures {
             kind: kind.name(),
@@ -177,13 +191,15 @@ impl Observer {
     }
 }
 
-/// Keeps the sizes, ends and lags, which are the best that is known if the core sends no further sample.
-fn forget_counts(interval: &mut Interval) {
+/// Clears the counters of a used sample. It keeps sizes, offsets and lags, which are the best
+/// estimate if the core sends no further sample.
+fn forget_counts/*>reset_counters*/(interval: &mut Interval) {
     let mut used = std::mem::take(interval);
     for replica in &mut used.broker.replicas {
         replica.traffic = Default::default();
     }
-    (interval.at, interval.log) = (used.at, used.log);
+    interval.at = used.at;
+    interval.log = used.log;
     interval.mirrors = used.mirrors;
     interval.broker = CoreSample {
         replicas: used.broker.replicas,
@@ -196,7 +212,8 @@ fn forget_counts(interval: &mut Interval) {
     };
 }
 
-fn wall_ms() -> i64 {
+/// Returns the milliseconds since the Unix epoch.
+fn wall_ms/*>wall_clock_ms*/() -> i64 {
     let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! From samples to figures.
+//! Tests of the aggregation of samples into metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::{Observer, Sample};
 const NODE: NodeId = NodeId(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Topic `t7` has the number 7, and one partition.
+/// Returns the only partition of a topic. The topic with the number 7 is named `t7`.
 fn key(topic: u32) -> PartitionKey {
     PartitionKey {
         topic: TopicId(u128::from(topic + 1).to_be_bytes()),
@@ -24,6 +24,7 @@ fn key(topic: u32) -> PartitionKey {
     }
 }
 
+/// Builds metadata with one node and this many topics of one partition each.
 fn image(topics: u32) -> Arc<Image> {
     let mut image = Image::default();
     let _ = image.apply(&Record::Node(Node {
@@ -48,7 +49,8 @@ fn image(topics: u32) -> Arc<Image> {
     Arc::new(image)
 }
 
-/// Ends at this offset, and has taken one batch of as many bytes.
+/// Builds the sample of a leader that ends at offset `end`, and has received one batch of `end`
+/// bytes.
 fn replica(topic: u32, end: u32) -> ReplicaSample {
     ReplicaSample {
         key: key(topic),
@@ -66,6 +68,7 @@ fn replica(topic: u32, end: u32) -> ReplicaSample {
     }
 }
 
+/// Builds a sample of one second, in which the core was busy for a quarter.
 fn interval(image: &Arc<Image>, replicas: impl IntoIterator<Item = ReplicaSample>) -> Interval {
     let mut interval = Interval {
         length: SECOND,
@@ -80,15 +83,15 @@ fn interval(image: &Arc<Image>, replicas: impl IntoIterator<Item = ReplicaSample
     interval
 }
 
-fn take(observer: &mut Observer, second: u32, core: u16, interval: Interval) -> Option<Figures> {
-    observer.take(
+fn take/*>add_sample*/(collector: &mut Observer, second: u32, core: u16, interval: Interval) -> Option<Figures> {
+    collector.take(
         second * SECOND,
         CoreId(core),
         Sample::Interval(Box::new(interval)),
     )
 }
 
-/// A negative offset is none.
+/// Builds a group's position in a topic. A negative `offset` means no commit.
 fn progress(group: &str, topic: u32, offset: i64) -> Progress {
     Progress {
         group: group.into(),
@@ -105,13 +108,13 @@ fn progress(group: &str, topic: u32, offset: i64) -> Progress {
 fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
     const MANY: u32 = 10_000;
     let image = image(MANY);
-    let mut observer = Observer::new(NODE, 1);
+    let mut collector = Observer::new(NODE, 1);
     let groups = (0..MANY).map(|topic| progress(&format!("g{topic}"), topic, 0));
     let sample = GroupsSample {
         pages: vec![groups.collect()],
         ..GroupsSample::default()
     };
-    observer.take(SECOND, CoreId(0), Sample::Groups(sample));
+    collector.take(SECOND, CoreId(0), Sample::Groups(sample));
     let mut sample = interval(&image, (0..MANY).map(|topic| replica(topic, topic)));
     sample.requests.clients.extend((0..MANY).map(|client| {
         let principal = Principal::anonymous();
@@ -123,63 +126,63 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
         };
         (Some(Arc::new(ClientName { principal, id })), cost)
     }));
-    let figures = take(&mut observer, 1, 0, sample).unwrap();
-    let topics = &figures.topics;
-    let groups = &figures.groups;
-    let clients = &figures.clients;
+    let metrics = take(&mut collector, 1, 0, sample).unwrap();
+    let topics = &metrics.topics;
+    let groups = &metrics.groups;
+    let clients = &metrics.clients;
     assert_eq!(
         [topics.len(), groups.len(), clients.len()],
         [NAMED_MAX + 1; 3]
     );
-    let names = |at: usize| [&*topics[at].name, &groups[at].id, &clients[at].client_id];
+    let names = |index: usize| [&*topics[index].name, &groups[index].id, &clients[index].client_id];
     assert_eq!(names(0), ["t9999", "g9999", "c9999"]);
     assert_eq!(names(NAMED_MAX - 1), ["t9000", "g9000", "c9000"]);
     assert_eq!(names(NAMED_MAX), [REST; 3]);
-    let all = u64::from((0..MANY).sum::<u32>());
-    assert_eq!(figures.traffic().in_bytes, all);
-    assert_eq!(groups.iter().map(|g| g.lag_records).sum::<u64>(), all);
+    let total = u64::from((0..MANY).sum::<u32>());
+    assert_eq!(metrics.traffic().in_bytes, total);
+    assert_eq!(groups.iter().map(|g| g.lag_records).sum::<u64>(), total);
     assert_eq!(
         clients.iter().map(|c| c.requests).sum::<u64>(),
         u64::from(MANY)
     );
-    assert_eq!(figures.hot_partitions[0].topic, "t9999");
+    assert_eq!(metrics.hot_partitions[0].topic, "t9999");
 
-    let mut cluster = figures.cluster.clone();
+    let mut cluster = metrics.cluster.clone();
     cluster.reads_long_reports = true;
-    let (_, report, _) = Monitor::new(NODE.0).observe(1, figures);
-    let told = Report::decode(&report.encode(&cluster)).unwrap().figures;
-    assert_eq!(told.groups.len(), MANY as usize);
-    assert_eq!(told.topics.iter().map(|t| t.size_bytes).sum::<u64>(), all);
+    let (_, report, _) = Monitor::new(NODE.0).observe(1, metrics);
+    let decoded = Report::decode(&report.encode(&cluster)).unwrap().figures;
+    assert_eq!(decoded.groups.len(), MANY as usize);
+    assert_eq!(decoded.topics.iter().map(|t| t.size_bytes).sum::<u64>(), total);
 }
 
 #[test]
 fn a_stuck_core_holds_nothing_up_and_is_counted_once() {
     let image = image(2);
-    let mut observer = Observer::new(NODE, 2);
+    let mut collector = Observer::new(NODE, 2);
     let sample = |topic| interval(&image, [replica(topic, 100)]);
-    let told = |figures: Figures| {
-        let size: u64 = figures.topics.iter().map(|topic| topic.size_bytes).sum();
-        (figures.traffic().in_bytes, size, figures.cores[1].busy)
+    let summary = |metrics: Figures| {
+        let size: u64 = metrics.topics.iter().map(|topic| topic.size_bytes).sum();
+        (metrics.traffic().in_bytes, size, metrics.cores[1].busy)
     };
-    assert_eq!(take(&mut observer, 1, 0, sample(0)), None);
+    assert_eq!(take(&mut collector, 1, 0, sample(0)), None);
     assert_eq!(
-        take(&mut observer, 1, 1, sample(1)).map(told),
+        take(&mut collector, 1, 1, sample(1)).map(summary),
         Some((200, 200, 0.25))
     );
-    assert_eq!(take(&mut observer, 2, 0, sample(0)), None);
+    assert_eq!(take(&mut collector, 2, 0, sample(0)), None);
     assert_eq!(
-        take(&mut observer, 3, 0, sample(0)).map(told),
+        take(&mut collector, 3, 0, sample(0)).map(summary),
         Some((100, 200, 0.0))
     );
-    assert_eq!(observer.look(4 * SECOND), None);
-    let figures = observer.look(9 * SECOND).unwrap();
-    assert_eq!(told(figures), (100, 200, 0.0));
+    assert_eq!(collector.look(4 * SECOND), None);
+    let metrics = collector.look(9 * SECOND).unwrap();
+    assert_eq!(summary(metrics), (100, 200, 0.0));
 }
 
 #[test]
 fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
     let image = image(4);
-    let mut observer = Observer::new(NODE, 1);
+    let mut collector = Observer::new(NODE, 1);
     let mut last = None;
     for second in 1..=100 {
         // Topic 2 is on another node.
@@ -197,7 +200,7 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
             ends: [(key(2), Offset(second.into()))].into(),
             starts: [(key(2), Offset((second / 2).into()))].into(),
         };
-        observer.take(second * SECOND, CoreId(0), Sample::Groups(sample));
+        collector.take(second * SECOND, CoreId(0), Sample::Groups(sample));
         let ended = ReplicaSample {
             records_end: Some(Offset(9)),
             ..replica(1, 10)
@@ -207,7 +210,7 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
             ..replica(3, 10)
         };
         let replicas = [replica(0, 10 * second), ended, empty];
-        last = take(&mut observer, second, 0, interval(&image, replicas));
+        last = take(&mut collector, second, 0, interval(&image, replicas));
     }
     let groups = last.unwrap().groups;
     let lags = groups.iter().map(|group| {
@@ -228,21 +231,21 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
 }
 
 #[test]
-fn a_lag_is_only_known_while_the_leader_tells_the_end() {
+fn a_lag_is_only_known_while_the_leader_tells_the_end/*>a_lag_is_only_known_while_the_leader_reports_the_end*/() {
     let image = image(2);
-    let mut observer = Observer::new(NODE, 1);
+    let mut collector = Observer::new(NODE, 1);
     for (second, end, sum) in [(1, None, 5), (2, Some(7_u32), 12), (3, None, 12)] {
-        let told = end.map(|end| (key(1), Offset(end.into())));
+        let reported_end = end.map(|end| (key(1), Offset(end.into())));
         let sample = GroupsSample {
             pages: vec![vec![progress("g", 0, 0), progress("g", 1, 0)]],
-            ends: told.into_iter().collect(),
+            ends: reported_end.into_iter().collect(),
             ..GroupsSample::default()
         };
-        observer.take(second * SECOND, CoreId(0), Sample::Groups(sample));
-        let figures = take(&mut observer, second, 0, interval(&image, [replica(0, 5)])).unwrap();
-        assert_eq!(figures.groups[0].lag_records, sum);
-        assert_eq!(figures.groups[0].is_lag_partial, end.is_none());
-        let cores = observer.take_breakdown().lags;
+        collector.take(second * SECOND, CoreId(0), Sample::Groups(sample));
+        let metrics = take(&mut collector, second, 0, interval(&image, [replica(0, 5)])).unwrap();
+        assert_eq!(metrics.groups[0].lag_records, sum);
+        assert_eq!(metrics.groups[0].is_lag_partial, end.is_none());
+        let cores = collector.take_breakdown().lags;
         let lags = cores[0].iter().map(|row| row.lag.lag_records);
         assert_eq!(Vec::from_iter(lags), [Some(5), end.map(u64::from)]);
     }
@@ -262,8 +265,8 @@ fn a_move_is_counted_by_its_reason() {
             epoch: 0,
         },
     });
-    let figures = take(&mut Observer::new(NODE, 1), 1, 0, interval(&image, []));
-    let cluster = figures.unwrap().cluster;
+    let metrics = take(&mut Observer::new(NODE, 1), 1, 0, interval(&image, []));
+    let cluster = metrics.unwrap().cluster;
     let counts: Vec<_> = cluster.moving.iter().map(|c| (&*c.name, c.count)).collect();
     assert_eq!(
         counts,

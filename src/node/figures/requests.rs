@@ -1,4 +1,4 @@
-//! The figures of each API.
+//! The request counts, errors and latencies of each API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,28 +9,33 @@ use corelog_metrics::{Count, Phase, Recorder, RequestFigures, SlowProduce};
 
 use super::sampling::Interval;
 
+/// The requests of one API in one interval, summed over all cores.
 #[derive(Default)]
-struct Sum {
+struct Sum/*>ApiTotals*/ {
     count: u64,
+    /// The number of errors, by error code.
     errors: BTreeMap<i16, u64>,
+    /// A latency histogram per phase of a request.
     phases: BTreeMap<Phase, Recorder>,
 }
 
-/// By name, which both protocols share. Each name is made once.
+/// The totals of all APIs. They are keyed by name, which both protocols share.
 #[derive(Default)]
-struct Sums {
+struct Sums/*>TotalsByApi*/ {
+    /// A cache, so that the name of an API is not built for each lookup.
     names: BTreeMap<ApiId, String>,
-    all: BTreeMap<String, Sum>,
+    all/*>by_name*/: BTreeMap<String, Sum>,
 }
 
-pub(super) fn figures(cores: &[Interval]) -> Vec<RequestFigures> {
-    let mut sums = Sums::default();
+/// Sums the requests of all cores into one row per API.
+pub(super) fn figures/*>request_metrics*/(cores: &[Interval]) -> Vec<RequestFigures> {
+    let mut by_api = Sums::default();
     for core in cores {
         for (api, count) in &core.requests.requests {
-            sums.of(*api).count += count;
+            by_api.of(*api).count += count;
         }
         for ((api, code), count) in &core.requests.errors {
-            *sums.of(*api).errors.entry(*code).or_default() += count;
+            *by_api.of(*api).errors.entry(*code).or_default() += count;
         }
         // One phase of one API at a time, so that a histogram is not looked up for each sample.
         let apis: BTreeSet<ApiId> = core
@@ -40,50 +45,51 @@ pub(super) fn figures(cores: &[Interval]) -> Vec<RequestFigures> {
             .map(|run| run[0].api)
             .collect_tree();
         for api in apis {
-            let sum = sums.of(api);
+            let totals = by_api.of(api);
             let times = Vec::from_iter(core.requests.times.iter().filter(|time| time.api == api));
-            sum.record(Phase::Queue, &times, |t| Some((t.queue, t.weight)));
-            sum.record(Phase::Handle, &times, |t| Some((t.handle, t.weight)));
-            sum.record(Phase::Send, &times, |t| Some((t.send?, t.weight)));
-            sum.record(Phase::Total, &times, |t| {
+            totals.record(Phase::Queue, &times, |t| Some((t.queue, t.weight)));
+            totals.record(Phase::Handle, &times, |t| Some((t.handle, t.weight)));
+            totals.record(Phase::Send, &times, |t| Some((t.send?, t.weight)));
+            totals.record(Phase::Total, &times, |t| {
                 Some((t.queue + t.handle + t.send.unwrap_or_default(), t.weight))
             });
         }
         let commits = &core.broker.commits;
         if !commits.is_empty() {
-            let sum = sums.all.entry("Produce".to_owned()).or_default();
-            sum.record(Phase::Hop, commits, |c| Some((c.hop, c.weight)));
-            sum.record(Phase::Flush, commits, |c| Some((c.flush, c.weight)));
-            sum.record(Phase::Replication, commits, |c| {
-                Some((c.replication, c.weight))
+            let totals = by_api.all.entry("Produce".to_owned()).or_default();
+            totals.record(Phase::Hop, commits, |commit| Some((commit.hop, commit.weight)));
+            totals.record(Phase::Flush, commits, |commit| Some((commit.flush, commit.weight)));
+            totals.record(Phase::Replication, commits, |commit| {
+                Some((commit.replication, commit.weight))
             });
         }
     }
-    let all = sums.all.into_iter().map(|(api, sum)| {
-        let errors = sum.errors.into_iter().map(|(code, count)| Count {
+    let rows = by_api.all.into_iter().map(|(api, totals)| {
+        let errors = totals.errors.into_iter().map(|(code, count)| Count {
             name: error_name(code),
             count,
         });
-        let phases = sum
+        let phases = totals
             .phases
             .iter()
-            .map(|(phase, took)| (*phase, took.finish()));
+            .map(|(phase, recorder)| (*phase, recorder.finish()));
         RequestFigures {
             api,
-            count: sum.count,
+            count: totals.count,
             errors: errors.collect(),
             phases: phases.collect(),
         }
     });
-    all.collect()
+    rows.collect()
 }
 
-/// Without its node and its time, which the interval has.
+/// Returns the phases of the slowest timed produce request. Its node and time are left unset,
+/// because the interval has them.
 pub(super) fn slowest_produce(cores: &[Interval]) -> Option<SlowProduce> {
-    let all = cores.iter().flat_map(|core| &core.broker.commits);
-    let all = all.map(|one| [one.queue, one.hop, one.flush, one.replication]);
-    let slowest = all.max_by_key(|phases| phases.iter().sum::<Duration>())?;
-    let phases = slowest.map(|took| u64::try_from(took.as_micros()).unwrap_or(0));
+    let commits = cores.iter().flat_map(|core| &core.broker.commits);
+    let commits = commits.map(|commit| [commit.queue, commit.hop, commit.flush, commit.replication]);
+    let slowest = commits.max_by_key(|phases| phases.iter().sum::<Duration>())?;
+    let phases = slowest.map(|duration| u64::try_from(duration.as_micros()).unwrap_or(0));
     let [queue_us, hop_us, flush_us, replication_us] = phases;
     Some(SlowProduce {
         total_us: phases.iter().sum(),
@@ -96,12 +102,13 @@ pub(super) fn slowest_produce(cores: &[Interval]) -> Option<SlowProduce> {
 }
 
 impl Sums {
-    fn of(&mut self, api: ApiId) -> &mut Sum {
+    /// Returns the totals of an API, and creates them at the first use.
+    fn of/*>entry*/(&mut self, api: ApiId) -> &mut Sum {
         let name = self.names.entry(api).or_insert_with(|| {
             self.all.entry(api_name(api)).or_default();
             api_name(api)
         });
-        self.all.get_mut(name).expect("it came with its name")
+        self.all.get_mut(name).expect("the totals are inserted together with the name")
     }
 }
 
@@ -115,8 +122,8 @@ impl Sum {
     ) {
         if samples.iter().any(|sample| time_of(sample).is_some()) {
             let recorder = self.phases.entry(phase).or_default();
-            for (took, weight) in samples.iter().filter_map(time_of) {
-                recorder.record(took, weight);
+            for (duration, weight) in samples.iter().filter_map(time_of) {
+                recorder.record(duration, weight);
             }
         }
     }

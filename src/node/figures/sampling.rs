@@ -10,55 +10,68 @@ use corelog_metrics::Mirror;
 
 use super::mirrors::Mirrors;
 
-/// All cores take their samples at the same multiples of this, so that their intervals are the same.
-const SAMPLE_EVERY: Duration = Duration::from_secs(1);
-/// Many groups are sampled less often. A core takes about a fiftieth of this for one committed offset.
+/// The time between two samples. All cores sample at the same multiples of it, so that their
+/// intervals match.
+const SAMPLE_EVERY/*>SAMPLE_INTERVAL*/: Duration = Duration::from_secs(1);
+/// The pause between samples of groups, per committed offset, so that many groups are sampled less
+/// often. Sampling one offset takes about a fiftieth of this.
 const PAUSE_PER_OFFSET: Duration = Duration::from_micros(50);
-/// So a core asks other nodes for the starts and ends of at most 1,000 partitions per second.
-const PAUSE_PER_QUESTION: Duration = Duration::from_millis(1);
+/// The pause between samples of groups, per partition whose start and end were requested from
+/// another node. It limits a core to 1,000 such partitions per second.
+const PAUSE_PER_QUESTION/*>PAUSE_PER_REMOTE_PARTITION*/: Duration = Duration::from_millis(1);
 
-pub(crate) type Samples = flume::Sender<(CoreId, Sample)>;
+/// A core's end of the channel that carries samples to the housekeeping thread.
+pub(crate) type Samples/*>SampleSender*/ = flume::Sender<(CoreId, Sample)>;
 
-pub(crate) enum Sample {
+/// A measurement that a core sends to the housekeeping thread.
+pub(crate) enum Sample/*>MetricsSample*/ {
+    /// The core's activity in the last interval.
     Interval(Box<Interval>),
+    /// The committed offsets of the groups that the core coordinates.
     Groups(GroupsSample),
 }
 
-/// What one core has done since its last sample.
+/// The activity of one core since its previous sample.
 #[derive(Default)]
-pub(crate) struct Interval {
-    pub(super) at: Monotonic,
+pub(crate) struct Interval/*>IntervalSample*/ {
+    pub(super) at/*>sampled_at*/: Monotonic,
+    /// The time since the previous sample.
     pub(super) length: Duration,
+    /// The part of `length` in which the core was working.
     pub(super) busy: Duration,
     pub(super) log: corelog_log::CoreStats,
     pub(super) broker: CoreSample,
     pub(super) requests: RequestsSample,
+    /// One row per mirrored partition that the core leads.
     pub(super) mirrors: Vec<Mirror>,
 }
 
-/// A sample is dropped if the housekeeping thread doesn't take it in time. That happens only while the node starts or stops.
+/// Spawns the tasks that sample this core and its groups. They drop a sample if the channel is
+/// full, which happens only while the node starts or stops.
 pub(crate) fn spawn_samplers(broker: &Broker, meter: Meter, samples: &Samples) {
     let rt = broker.runtime();
     rt.spawn(sample_core(broker.clone(), meter, samples.clone()));
     rt.spawn(sample_groups(broker.clone(), samples.clone()));
 }
 
+/// Sends a sample of this core's activity once per interval, until the receiver is dropped.
 async fn sample_core(broker: Broker, meter: Meter, samples: Samples) {
     let rt = broker.runtime();
-    let every = u64::try_from(SAMPLE_EVERY.as_nanos()).expect("it is short");
+    let interval_ns = u64::try_from(SAMPLE_EVERY.as_nanos()).expect("the interval fits in 64 bits of nanoseconds");
     let mut mirrors = Mirrors::default();
     let mut last = (rt.now(), rt.busy());
     while !samples.is_disconnected() {
-        // A timer may end a moment early, and no interval should be very short.
-        let due = Monotonic((rt.now().0 + every / 10).next_multiple_of(every));
+        // A timer may fire slightly early. Adding a tenth prevents a very short interval after
+        // that.
+        let due = Monotonic((rt.now().0 + interval_ns / 10).next_multiple_of(interval_ns));
         rt.sleep(due.since(rt.now())).await;
-        let at = rt.now();
+        let now = rt.now();
         let busy = rt.busy();
-        let before = std::mem::replace(&mut last, (at, busy));
+        let previous = std::mem::replace(&mut last, (now, busy));
         let mut interval = Interval {
-            at,
-            length: at.since(before.0),
-            busy: busy.saturating_sub(before.1),
+            at: now,
+            length: now.since(previous.0),
+            busy: busy.saturating_sub(previous.1),
             log: broker.stats().log,
             requests: meter.sample(rt).await,
             broker: broker.sample().await,
@@ -69,6 +82,8 @@ async fn sample_core(broker: Broker, meter: Meter, samples: Samples) {
     }
 }
 
+/// Sends samples of this core's group offsets until the receiver is dropped. The pause grows with
+/// the size of a sample.
 async fn sample_groups(broker: Broker, samples: Samples) {
     while !samples.is_disconnected() {
         let sample = broker.sample_groups().await;

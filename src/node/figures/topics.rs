@@ -1,4 +1,4 @@
-//! The figures of topics and of the busiest partitions, and which topics keep each core busy.
+//! The metrics of topics and of the busiest partitions, and each topic's share of a core's load.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -16,28 +16,34 @@ use corelog_metrics::{
 use super::cluster::degraded;
 use super::sampling::Interval;
 
-/// A core works about as long for a batch as for so many of its bytes.
-const BATCH_BYTES: u64 = 8 << 10;
-/// A byte that is read costs a part of one that is written: it is neither checked nor copied to the disk.
+/// The fixed CPU cost of a batch, expressed in written bytes.
+const BATCH_BYTES/*>BATCH_OVERHEAD_BYTES*/: u64 = 8 << 10;
+/// How many bytes read cost as much as one byte written. A read is neither validated nor copied to
+/// the disk.
 const READS_PER_WRITE: u64 = 2;
-/// So many topics are named for each core.
-const SHARES_MAX: usize = 5;
+/// How many of a core's busiest topics are reported.
+const SHARES_MAX/*>TOPICS_PER_CORE_MAX*/: usize = 5;
 
-pub(super) struct Topics(Ranking<TopicId>);
+/// Sums the samples of replicas per topic, and selects the topics that get their own row.
+pub(super) struct Topics/*>TopicAggregator*/(Ranking<TopicId>);
 
-pub(super) struct TopicsFigures {
+/// The metrics of all topics and of the busiest partitions in one interval.
+pub(super) struct TopicsFigures/*>TopicSummary*/ {
+    /// The largest and busiest topics, and one row that sums the rest.
     pub(super) topics: Vec<TopicFigures>,
-    pub(super) others: Vec<TopicFigures>,
-    pub(super) hot: Vec<PartitionFigures>,
-    /// By core.
-    pub(super) shares: Vec<Vec<TopicShare>>,
+    /// The individual topics of that rest.
+    pub(super) others/*>other_topics*/: Vec<TopicFigures>,
+    /// The busiest partitions that this node leads, busiest first.
+    pub(super) hot/*>hot_partitions*/: Vec<PartitionFigures>,
+    /// The busiest topics of each core.
+    pub(super) shares/*>core_shares*/: Vec<Vec<TopicShare>>,
 }
 
-/// A replica that had something to do.
-struct Active<'a> {
+/// A replica that had traffic in the interval.
+struct Active/*>ActiveReplica*/<'a> {
     replica: &'a ReplicaSample,
     traffic: Traffic,
-    /// An estimate, in bytes written.
+    /// The estimated CPU cost, expressed in written bytes.
     work: u64,
 }
 
@@ -46,7 +52,8 @@ impl Topics {
         Self(Ranking::new(NAMED_MAX))
     }
 
-    pub(super) fn figures(
+    /// Computes the metrics of topics and partitions for an interval of `seconds`.
+    pub(super) fn figures/*>aggregate*/(
         &mut self,
         seconds: f64,
         cores: &[Interval],
@@ -66,13 +73,13 @@ impl Topics {
                 add_replica(sums.entry(replica.key.topic).or_default(), replica);
                 active.extend(Active::of(replica, delivered.get(&replica.key).copied()));
             }
-            active.sort_by_key(|one| (Reverse(one.work), one.replica.key));
-            let all = active.iter().map(|one| one.work).sum::<u64>() as f64;
-            let led = active.iter().filter(|one| one.replica.leads);
+            active.sort_by_key(|entry| (Reverse(entry.work), entry.replica.key));
+            let core_work = active.iter().map(|entry| entry.work).sum::<u64>() as f64;
+            let led = active.iter().filter(|entry| entry.replica.leads);
             let led =
-                led.filter_map(|one| Some((one.work, one.figures(core, all, &cluster.image)?)));
+                led.filter_map(|entry| Some((entry.work, entry.figures(core, core_work, &cluster.image)?)));
             hot.extend(led.take(HOT_PARTITIONS_MAX));
-            shares.push(core_shares(&active, all, &cluster.image));
+            shares.push(core_shares(&active, core_work, &cluster.image));
         }
         hot.sort_by_key(|(work, _)| Reverse(*work));
         hot.truncate(HOT_PARTITIONS_MAX);
@@ -85,7 +92,8 @@ impl Topics {
         }
     }
 
-    /// The named topics and the others. Every topic of the cluster has a row, also if this node has no replica of it.
+    /// Returns the top topics with one row for the rest, and then the topics of that rest. Every
+    /// topic of the cluster is included, even if this node has no replica of it.
     fn rank(
         &mut self,
         seconds: f64,
@@ -118,12 +126,13 @@ impl Topics {
 }
 
 impl<'a> Active<'a> {
-    fn of(replica: &'a ReplicaSample, out_bytes: Option<u64>) -> Option<Self> {
-        let counted = replica.traffic;
+    /// Estimates the work of a replica that has delivered `out_bytes`. `None` if it was idle.
+    fn of/*>new*/(replica: &'a ReplicaSample, out_bytes: Option<u64>) -> Option<Self> {
+        let counters = replica.traffic;
         let out_bytes = out_bytes.unwrap_or(0);
         // Batches that don't commit are work too.
-        let bytes = counted.written_bytes.max(counted.in_bytes);
-        let batches = counted.written_batches.max(counted.in_batches);
+        let bytes = counters.written_bytes.max(counters.in_bytes);
+        let batches = counters.written_batches.max(counters.in_batches);
         let work = bytes + batches * BATCH_BYTES + out_bytes.div_ceil(READS_PER_WRITE);
         (work > 0).then(|| Self {
             replica,
@@ -135,22 +144,23 @@ impl<'a> Active<'a> {
         })
     }
 
-    /// `all` is the work of its core. None if its topic is not known yet, or no longer.
-    fn figures(&self, core: u16, all: f64, image: &Image) -> Option<PartitionFigures> {
+    /// Builds the partition's row of metrics. `core_work` is the total work of its core. `None` if
+    /// the topic is not in the metadata.
+    fn figures/*>to_row*/(&self, core: u16, core_work: f64, image: &Image) -> Option<PartitionFigures> {
         Some(PartitionFigures {
             topic: image.topic(self.replica.key.topic)?.name.clone(),
             partition: self.replica.key.partition.0,
             core,
             traffic: self.traffic,
-            core_share: self.work as f64 / all,
+            core_share: self.work as f64 / core_work,
         })
     }
 }
 
-/// The traffic and the sizes of single partitions.
-pub(super) fn breakdown(cores: &[Interval]) -> Breakdown {
+/// Returns the traffic and the size of each partition.
+pub(super) fn breakdown/*>partition_breakdown*/(cores: &[Interval]) -> Breakdown {
     let replicas = cores.iter().flat_map(|core| &core.broker.replicas);
-    let written = replicas.clone().filter(|one| one.traffic.in_bytes > 0);
+    let written = replicas.clone().filter(|replica| replica.traffic.in_bytes > 0);
     let read = cores.iter().flat_map(|core| &core.broker.delivered);
     let read = read.map(|(&key, &out_bytes)| {
         (
@@ -161,18 +171,19 @@ pub(super) fn breakdown(cores: &[Interval]) -> Breakdown {
             },
         )
     });
-    let led = replicas.filter(|one| one.leads);
+    let led = replicas.filter(|replica| replica.leads);
     Breakdown {
         traffic: written
-            .map(|one| (one.key, produced(one)))
+            .map(|replica| (replica.key, produced(replica)))
             .chain(read)
             .collect(),
-        sizes: led.map(|one| (one.key, one.size_bytes)).collect(),
+        sizes: led.map(|replica| (replica.key, replica.size_bytes)).collect(),
         ..Breakdown::default()
     }
 }
 
-fn produced(replica: &ReplicaSample) -> Traffic {
+/// Returns the traffic that producers have sent to a replica.
+fn produced/*>produce_traffic*/(replica: &ReplicaSample) -> Traffic {
     Traffic {
         in_bytes: replica.traffic.in_bytes,
         in_records: replica.traffic.in_records,
@@ -181,6 +192,7 @@ fn produced(replica: &ReplicaSample) -> Traffic {
     }
 }
 
+/// Adds a replica's incoming traffic and size to the totals of its topic.
 fn add_replica(sum: &mut TopicFigures, replica: &ReplicaSample) {
     sum.traffic += produced(replica);
     sum.written_bytes += replica.traffic.written_bytes;
@@ -188,7 +200,8 @@ fn add_replica(sum: &mut TopicFigures, replica: &ReplicaSample) {
     sum.size_bytes += replica.size_bytes;
 }
 
-fn merge(mut sum: TopicFigures, other: &TopicFigures) -> TopicFigures {
+/// Adds the counts, traffic and size of `other` to `sum`.
+fn merge/*>merge_topics*/(mut sum: TopicFigures, other: &TopicFigures) -> TopicFigures {
     sum.partitions += other.partitions;
     sum.replicas += other.replicas;
     sum.degraded += other.degraded;
@@ -198,20 +211,21 @@ fn merge(mut sum: TopicFigures, other: &TopicFigures) -> TopicFigures {
     sum
 }
 
-/// `active` has the busiest first, and `all` is their work.
-fn core_shares(active: &[Active<'_>], all: f64, image: &Image) -> Vec<TopicShare> {
+/// Returns the busiest topics of one core, each with its share of `core_work` and its busiest
+/// partition. `active` must be sorted busiest first.
+fn core_shares(active: &[Active<'_>], core_work: f64, image: &Image) -> Vec<TopicShare> {
     let mut topics: HashMap<TopicId, (u64, &Active<'_>)> = HashMap::new();
-    for one in active {
-        topics.entry(one.replica.key.topic).or_insert((0, one)).0 += one.work;
+    for entry in active {
+        topics.entry(entry.replica.key.topic).or_insert((0, entry)).0 += entry.work;
     }
     let mut topics: Vec<_> = topics.into_iter().collect();
     topics.sort_unstable_by_key(|(id, (work, _))| (Reverse(*work), *id));
     let shares = topics.into_iter().filter_map(|(id, (work, busiest))| {
         Some(TopicShare {
             topic: image.topic(id)?.name.clone(),
-            share: work as f64 / all,
+            share: work as f64 / core_work,
             partition: busiest.replica.key.partition.0,
-            partition_share: busiest.work as f64 / all,
+            partition_share: busiest.work as f64 / core_work,
         })
     });
     shares.take(SHARES_MAX).collect()

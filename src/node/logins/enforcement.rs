@@ -1,4 +1,5 @@
-//! Core 0 reports whether this node's settings enforce ACLs, and makes the node enforce them where the cluster does.
+//! Keeps ACL enforcement consistent across the cluster. Core 0 reports whether this node's settings
+//! enforce ACLs, and turns enforcement on if the cluster has it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +12,22 @@ use super::setup::Logins;
 use crate::config::Settings;
 use crate::error::Error;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// For one report. The next look repeats it.
-const REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How often this node's ACL enforcement is compared with the metadata.
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_secs(1);
+/// How long one report to the controller may take. The next poll repeats a failed report.
+const REPORT_WAIT_MAX/*>REPORT_TIMEOUT*/: Duration = Duration::from_secs(5);
 /// How long a node of a new cluster waits for the others before it serves. Tokens and certificates need no stored user.
 const FORMING_WAIT_MAX: Duration = Duration::from_secs(10);
-const FORMING_LOOK_EVERY: Duration = Duration::from_millis(10);
+/// How often the metadata is checked while a new cluster forms.
+const FORMING_LOOK_EVERY/*>FORMING_POLL_INTERVAL*/: Duration = Duration::from_millis(10);
 
+/// Reports this node's ACL setting to the controller, and applies the cluster's decision.
 #[derive(Clone)]
-pub(crate) struct Enforcement {
+pub(crate) struct Enforcement/*>AclEnforcement*/ {
+    /// Whether this node's own settings enforce ACLs.
     stance: AclStance,
     settings: Arc<Settings>,
+    /// The listeners' access control, whose enforcement is switched on or off.
     access: Access,
 }
 
@@ -38,11 +44,12 @@ impl Enforcement {
         }
     }
 
-    /// Does what the metadata says. The first call must come before any client is served.
+    /// Turns ACL enforcement on or off as the metadata requires, unless this node's settings
+    /// enforce ACLs anyway. The first call must come before any client is served.
     ///
     /// # Errors
-    /// The audit log can't be opened. ACLs are enforced all the same.
-    pub(crate) fn follow(&self, broker: &Broker) -> Result<(), Error> {
+    /// If the audit log can't be opened. ACLs are still enforced.
+    pub(crate) fn follow/*>apply_cluster_setting*/(&self, broker: &Broker) -> Result<(), Error> {
         if self.stance == AclStance::Enforcing {
             return Ok(());
         }
@@ -54,24 +61,26 @@ impl Enforcement {
                     && image.acl_stance(broker.node()) == Some(AclStance::Enforcing)
             }
         });
-        let is_raised = is_enforced && !self.access.is_enforced();
+        let is_newly_enforced = is_enforced && !self.access.is_enforced();
         self.access.set_enforced(is_enforced);
-        if is_raised {
+        if is_newly_enforced {
             self.settings.open_default_audit(&self.access)
         } else {
             Ok(())
         }
     }
 
-    /// Creates the first administrator, and reports. Call it once the node is registered, and before the listeners open.
+    /// Creates the first administrator, reports this node's ACL setting, and spawns the task that
+    /// keeps enforcement current. Call it once the node is registered, and before the listeners
+    /// open.
     ///
     /// # Errors
-    /// As [`Enforcement::follow`].
+    /// If the audit log can't be opened.
     pub(crate) async fn start(&self, broker: &Broker, logins: &Logins) -> Result<(), Error> {
         let rt = broker.runtime();
-        let until = rt.now() + FORMING_WAIT_MAX;
-        let wait_for = async |has_come: fn(&Image) -> bool| {
-            while logins.are_required() && !broker.image(has_come) && rt.now() < until {
+        let deadline = rt.now() + FORMING_WAIT_MAX;
+        let wait_for = async |condition: fn(&Image) -> bool| {
+            while logins.are_required() && !broker.image(condition) && rt.now() < deadline {
                 rt.sleep(FORMING_LOOK_EVERY).await;
             }
         };
@@ -90,23 +99,26 @@ impl Enforcement {
         Ok(())
     }
 
-    async fn keep_current(self, broker: Broker, logins: Logins) {
+    /// Periodically applies the cluster's ACL setting and reports this node's. Never returns.
+    async fn keep_current/*>sync_loop*/(self, broker: Broker, logins: Logins) {
         loop {
             broker.runtime().sleep(LOOK_EVERY).await;
-            if let Err(why) = self.follow(&broker) {
-                tracing::error!("ACLs are enforced without an audit log: {why}");
+            if let Err(error) = self.follow(&broker) {
+                tracing::error!("ACLs are enforced without an audit log: {error}");
             }
             self.report(&broker, &logins).await;
         }
     }
 
-    async fn report(&self, broker: &Broker, logins: &Logins) {
+    /// Reports to the controller whether this node's settings enforce ACLs, if the metadata needs
+    /// that. The report is held back until this node's first administrator exists.
+    async fn report/*>report_local_setting*/(&self, broker: &Broker, logins: &Logins) {
         let report = broker.image(|image| {
             let report = image.stance_report(broker.node(), self.stance);
             report.filter(|_| !logins.owes_first_admin(image))
         });
         if let Some(report) = report {
-            // The image tells whether it has happened.
+            // The result is not needed: the next poll sees in the metadata whether to try again.
             drop(broker.change_policy(report, REPORT_WAIT_MAX).await);
         }
     }

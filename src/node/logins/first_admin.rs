@@ -1,4 +1,4 @@
-//! The first administrator of a cluster. There is no default password.
+//! Creates the first administrator of a cluster. There is no default password.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,18 +15,21 @@ use corelog_tls::authority::ADMIN;
 
 use crate::error::{Context, Error};
 
-/// For one try, and between two.
-const TRY_WAIT: Duration = Duration::from_secs(5);
-const TRY_EVERY: Duration = Duration::from_secs(1);
+/// How long one attempt to create the administrator may take.
+const TRY_WAIT/*>CREATE_TIMEOUT*/: Duration = Duration::from_secs(5);
+/// The pause between two attempts to create the administrator.
+const TRY_EVERY/*>CREATE_RETRY_DELAY*/: Duration = Duration::from_secs(1);
 
-/// Only what is stored of the password.
+/// The salted SCRAM credentials of the first administrator. The password itself is not kept.
 #[derive(Clone)]
 pub(super) struct FirstAdmin(Vec<Credential>);
 
 impl FirstAdmin {
+    /// Reads the password, and derives the credentials from it.
+    ///
     /// # Errors
-    /// The file can't be read, or doesn't hold one line.
-    pub(super) fn read(path: &Path) -> Result<Self, Error> {
+    /// If the file can't be read, or doesn't hold exactly one line.
+    pub(super) fn read/*>from_password_file*/(path: &Path) -> Result<Self, Error> {
         let context = || format!("sasl.admin_password_file: {}", path.display());
         let text = read_saved_text(path).with_context(context)?;
         let mut lines = text.lines().filter(|line| !line.is_empty());
@@ -42,22 +45,24 @@ impl FirstAdmin {
         )))
     }
 
-    /// Creates the user unless the cluster has ever had one. The first try ends before this returns, so that the
-    /// administrator can usually log in as soon as the node is ready.
+    /// Creates the administrator unless the cluster has ever had a user. It awaits the first
+    /// attempt, so that the administrator can usually log in as soon as the node is ready. Retries
+    /// run in the background.
     pub(super) async fn create(self, broker: &Broker) {
-        let Err(why) = self.try_once(broker).await else {
+        let Err(error) = self.try_once(broker).await else {
             return;
         };
-        tracing::info!("the user {ADMIN} is not created yet, trying again: {why}");
-        let core = broker.clone();
+        tracing::info!("the user {ADMIN} is not created yet, trying again: {error}");
+        let task_broker = broker.clone();
         broker.runtime().spawn(async move {
-            while self.try_once(&core).await.is_err() {
-                core.runtime().sleep(TRY_EVERY).await;
+            while self.try_once(&task_broker).await.is_err() {
+                task_broker.runtime().sleep(TRY_EVERY).await;
             }
         });
     }
 
-    async fn try_once(&self, broker: &Broker) -> Result<(), corelog_broker::Error> {
+    /// Makes one attempt to create the administrator. Succeeds if the cluster has ever had a user.
+    async fn try_once/*>try_create*/(&self, broker: &Broker) -> Result<(), corelog_broker::Error> {
         if broker.image(|image| image.users().has_ever_had_user()) {
             return Ok(());
         }
@@ -75,7 +80,8 @@ impl FirstAdmin {
     }
 }
 
-fn everything() -> Vec<Acl> {
+/// Returns the ACLs that allow the administrator every operation on every resource.
+fn everything/*>admin_acls*/() -> Vec<Acl> {
     let resources = [
         (ResourceType::Cluster, CLUSTER_RESOURCE),
         (ResourceType::Topic, "*"),

@@ -1,4 +1,4 @@
-//! Keeps the key set of an identity provider current.
+//! Keeps the JSON Web Key Set (JWKS) of an OAuth identity provider current.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,21 +11,23 @@ use tokio::time::{sleep, timeout};
 use crate::config::sasl::OAuth;
 use crate::error::{Context, Error};
 
-/// Anybody can send a token with an unknown key, so the provider is asked at most this often. A failed fetch is tried
-/// again after this time too.
-const FETCH_PAUSE: Duration = Duration::from_secs(10);
+/// The pause after each fetch of the key set, including a failed one. It protects the provider,
+/// because anybody can trigger a fetch by sending a token with an unknown key.
+const FETCH_PAUSE/*>FETCH_INTERVAL_MIN*/: Duration = Duration::from_secs(10);
 
-pub(super) struct KeySource {
+/// Fetches one provider's signing keys, and installs them in a token verifier.
+pub(super) struct KeySource/*>JwksSource*/ {
     oauth: OAuth,
+    /// The TLS configuration for the fetch, if `sasl.oauth.jwks_ca_file` is set.
     tls: Option<Arc<ClientConfig>>,
     pub(super) verifier: Arc<TokenVerifier>,
 }
 
 impl KeySource {
-    /// Reads what is on this machine, and asks nobody.
+    /// Reads the CA file, and the key set if it is a local file. It doesn't use the network.
     ///
     /// # Errors
-    /// A file can't be read, or holds something else.
+    /// If a file can't be read or parsed.
     pub(super) async fn open(oauth: OAuth) -> Result<Self, Error> {
         let stores = Stores {
             truststore: oauth.authority.clone(),
@@ -52,20 +54,22 @@ impl KeySource {
         Ok(source)
     }
 
-    pub(super) fn is_for(&self, oauth: &OAuth) -> bool {
+    /// Returns whether this source was opened with the same settings.
+    pub(super) fn is_for/*>matches*/(&self, oauth: &OAuth) -> bool {
         self.oauth == *oauth
     }
 
-    /// A provider that is down stops no node: the last keys stay, and without any, no token passes.
-    pub(super) async fn keep_current(self) {
+    /// Fetches the key set periodically, and earlier when a token names an unknown key. If the
+    /// provider is down, the last keys stay in use. Without any keys, all tokens are rejected.
+    pub(super) async fn keep_current/*>refresh_loop*/(self) {
         let refresh = self.oauth.refresh;
         let mut has_failed = false;
         let pause = FETCH_PAUSE.min(refresh);
         loop {
             let loaded = self.load().await;
             match &loaded {
-                Err(why) if !has_failed => tracing::warn!(
-                    "{why}. Tokens are checked against the keys that were read before, if any; trying again"
+                Err(error) if !has_failed => tracing::warn!(
+                    "{error}. Tokens are checked against the keys that were read before, if any; trying again"
                 ),
                 Ok(()) if has_failed => tracing::info!("read the key set {}", self.oauth.url),
                 _ => {}
@@ -80,12 +84,14 @@ impl KeySource {
         }
     }
 
+    /// Fetches the key set once, and installs it.
     async fn load(&self) -> Result<(), Error> {
         let url = &self.oauth.url;
         let json = url.get(self.tls.clone()).await.map_err(Error::new)?;
         self.set_keys(&json)
     }
 
+    /// Parses a JWKS document, and replaces the verifier's keys.
     pub(super) fn set_keys(&self, json: &[u8]) -> Result<(), Error> {
         let url = &self.oauth.url;
         let keys = KeySet::parse(json).with_context(|| url)?;

@@ -1,4 +1,5 @@
-//! What logins need from the node: each listener's settings, the key sets for tokens, and the first administrator.
+//! Sets up authentication: each listener's SASL settings, the key sets for OAuth tokens, and the
+//! first administrator.
 //!
 //! Files and key sets are read on the housekeeping thread. No login is checked here.
 

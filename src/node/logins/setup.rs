@@ -1,4 +1,4 @@
-//! From the settings to what each listener is given.
+//! Builds each listener's authentication from the node's settings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,30 +18,35 @@ use crate::config::Settings;
 use crate::config::protocols::ListenerKind;
 use crate::error::Error;
 
-/// How often core 0 looks whether the users have changed, for the HTTP listener.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Another node may bring the first administrator, so a node says only after this time that nobody can log in.
-const NO_USER_WAIT: Duration = Duration::from_secs(30);
+/// How often core 0 checks whether the HTTP listener needs a new list of users.
+const LOOK_EVERY/*>USERS_POLL_INTERVAL*/: Duration = Duration::from_millis(100);
+/// How long a node waits before it warns that nobody can log in. Another node may create the first
+/// administrator meanwhile.
+const NO_USER_WAIT/*>NO_USER_WARNING_DELAY*/: Duration = Duration::from_secs(30);
 
-/// Empty on a node without logins.
+/// The authentication of all listeners of a node. Empty on a node without logins.
 #[derive(Clone, Default)]
-pub(crate) struct Logins {
+pub(crate) struct Logins/*>LoginConfig*/ {
+    /// The SASL configuration of the Kafka and native listeners, by kind and name.
     listeners: BTreeMap<(ListenerKind, String), Arc<Sasl>>,
-    /// For listeners whose clients are named by their certificates.
-    pub(crate) of_nodes: Option<Arc<Sasl>>,
+    /// The configuration by which nodes log in on listeners that identify clients by certificate.
+    pub(crate) of_nodes/*>node_logins*/: Option<Arc<Sasl>>,
+    /// The authentication of the HTTP listener, if it requires a login.
     http: Option<Arc<HttpLogins>>,
+    /// The administrator to create, if this node has a password file.
     first_admin: Option<FirstAdmin>,
 }
 
 impl Logins {
-    /// Reads the files that the settings name, and from now on keeps the key sets current. The board is for the HTTP
-    /// listener, which so never opens without its logins. With `key_set`, no provider is asked.
+    /// Reads the files that the settings name, and spawns the tasks that refresh the key sets. It
+    /// installs the HTTP logins in `http_state`, so that the HTTP listener never opens without
+    /// them. If `key_set` is given, no provider is contacted.
     ///
     /// # Errors
-    /// A file can't be read.
+    /// If a file can't be read.
     pub(crate) async fn start(
         settings: &Settings,
-        board: &Board,
+        http_state: &Board,
         key_set: Option<String>,
     ) -> Result<Self, Error> {
         let (logins, sources) = Self::read(settings).await?;
@@ -53,29 +58,34 @@ impl Logins {
         }
 
         if let Some(http) = logins.http.clone() {
-            board.require_logins(http);
+            http_state.require_logins(http);
         }
         Ok(logins)
     }
 
-    /// As [`Logins::start`], but it asks no other host.
+    /// Validates the settings and files that [`Logins::start`] reads, without contacting any host.
     pub(crate) async fn check(settings: &Settings) -> Result<(), Error> {
         Self::read(settings).await.map(drop)
     }
 
-    /// None for a listener without logins.
-    pub(crate) fn of(&self, kind: ListenerKind, name: &str) -> Option<Arc<Sasl>> {
+    /// Returns the SASL configuration of a listener, or `None` if it needs no login.
+    pub(crate) fn of/*>for_listener*/(&self, kind: ListenerKind, name: &str) -> Option<Arc<Sasl>> {
         self.listeners.get(&(kind, name.to_owned())).cloned()
     }
 
-    pub(super) fn are_required(&self) -> bool {
+    /// Returns whether any listener, including HTTP, requires a login.
+    pub(super) fn are_required/*>is_login_required*/(&self) -> bool {
         !self.listeners.is_empty() || self.http.is_some()
     }
 
-    pub(super) fn owes_first_admin(&self, image: &Image) -> bool {
+    /// Returns whether this node has an administrator to create, and the cluster has never had a
+    /// user.
+    pub(super) fn owes_first_admin/*>is_first_admin_pending*/(&self, image: &Image) -> bool {
         self.first_admin.is_some() && !image.users().has_ever_had_user()
     }
 
+    /// Creates the first administrator if this node has its password. Otherwise schedules a warning
+    /// for the case that nobody can log in.
     pub(super) async fn create_first_admin(&self, broker: &Broker) {
         if let Some(first_admin) = self.first_admin.clone() {
             first_admin.create(broker).await;
@@ -84,43 +94,47 @@ impl Logins {
         }
     }
 
+    /// Gives the HTTP logins the audit log, and spawns a task that copies changed users to them.
     /// Core 0 calls it once the node is registered, and before the listeners open.
-    pub(crate) fn run_on_core(&self, broker: &Broker, audit: &Audit) {
-        let core = broker.clone();
+    pub(crate) fn run_on_core/*>spawn_http_user_sync*/(&self, broker: &Broker, audit: &Audit) {
+        let task_broker = broker.clone();
         let rt = broker.runtime();
         let Some(http) = self.http.clone() else {
             return;
         };
         http.set_audit(audit.clone());
         rt.spawn(async move {
-            let mut known = None;
+            let mut last_revision = None;
             loop {
-                core.image(|image| {
+                task_broker.image(|image| {
                     let revision = Some((image.users().revision(), image.are_users_known()));
-                    if std::mem::replace(&mut known, revision) != revision {
+                    if std::mem::replace(&mut last_revision, revision) != revision {
                         http.set_users(image);
                     }
                 });
-                core.runtime().sleep(LOOK_EVERY).await;
+                task_broker.runtime().sleep(LOOK_EVERY).await;
             }
         });
     }
 
+    /// Returns whether only users in the metadata can log in, because no SASL listener accepts
+    /// tokens or passwords from the settings.
     fn needs_stored_users(&self) -> bool {
-        let has_others = |sasl: &Arc<Sasl>| {
+        let has_other_logins = |sasl: &Arc<Sasl>| {
             sasl.verifiers.tokens.is_some() || !sasl.verifiers.passwords.is_empty()
         };
-        !self.listeners.is_empty() && !self.listeners.values().any(has_others)
+        !self.listeners.is_empty() && !self.listeners.values().any(has_other_logins)
     }
 
-    async fn read(settings: &Settings) -> Result<(Self, Vec<KeySource>), Error> {
+    /// Builds the logins of all listeners, and one key source per distinct OAuth configuration.
+    async fn read/*>from_settings*/(settings: &Settings) -> Result<(Self, Vec<KeySource>), Error> {
         let directory = settings.security_dir();
         let anchor = settings.credentials().tls.map(|tls| tls.trusted().clone());
         // Only the machine on which the cluster's authority was made has this file.
-        let beside = directory
+        let default_password_file = directory
             .map(|directory| directory.admin_password())
             .filter(|path| path.exists());
-        let password_file = settings.sasl.admin_password_file.clone().or(beside);
+        let password_file = settings.sasl.admin_password_file.clone().or(default_password_file);
         let mut logins = Self {
             first_admin: password_file.as_deref().map(FirstAdmin::read).transpose()?,
             of_nodes: Some(Arc::new(Sasl {
@@ -131,25 +145,25 @@ impl Logins {
             ..Self::default()
         };
         let mut sources: Vec<KeySource> = Vec::new();
-        for (endpoint, own) in settings.sasl_listeners()? {
-            if let Some(oauth) = own
+        for (endpoint, config) in settings.sasl_listeners()? {
+            if let Some(oauth) = config
                 .oauth
                 .as_ref()
                 .filter(|oauth| !sources.iter().any(|s| s.is_for(oauth)))
             {
                 sources.push(KeySource::open(oauth.clone()).await?);
             }
-            let source = own
+            let source = config
                 .oauth
                 .and_then(|oauth| sources.iter().find(|source| source.is_for(&oauth)));
             let sasl = Sasl {
-                mechanisms: own.mechanisms,
+                mechanisms: config.mechanisms,
                 verifiers: Verifiers {
-                    passwords: own.passwords,
+                    passwords: config.passwords,
                     tokens: source.map(|source| Arc::clone(&source.verifier)),
                 },
-                session_max: own.session_max,
-                failure_delay: own.failure_delay,
+                session_max: config.session_max,
+                failure_delay: config.failure_delay,
                 anchor: anchor.clone(),
             };
             match endpoint.kind {
@@ -167,6 +181,7 @@ impl Logins {
     }
 }
 
+/// Waits for [`NO_USER_WAIT`], then logs a warning if the cluster has never had a user.
 async fn warn_without_users(broker: Broker) {
     broker.runtime().sleep(NO_USER_WAIT).await;
     if !broker.image(|image| image.users().has_ever_had_user()) {

@@ -1,5 +1,5 @@
-//! The ACLs that let clients without a login go on while a running cluster turns security on. They are ordinary ACLs:
-//! the operator sees them, and deletes them once all clients log in.
+//! The ACLs that keep clients without a login working while a running cluster turns security on.
+//! They are ordinary ACLs: the operator sees them, and deletes them once all clients log in.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,15 +9,17 @@ use corelog_cluster::{
     Acl, AclOperation, CLUSTER_RESOURCE, PatternType, Permission, PolicyRequest, ResourceType,
 };
 
-const CREATE_WAIT_MAX: Duration = Duration::from_secs(20);
+/// How long one attempt to create the ACLs may take.
+const CREATE_WAIT_MAX/*>CREATE_TIMEOUT*/: Duration = Duration::from_secs(20);
 
-/// The latest attempt, and what has come of it if it has ended.
-type Attempt = (u64, Option<Result<(), String>>);
+/// The id of an attempt to create the ACLs, and its outcome once it has finished.
+type Attempt/*>CreateAttempt*/ = (u64, Option<Result<(), String>>);
 
-/// The way from a request to core 0. Clones are the same.
+/// Makes core 0 create the ACLs that allow `User:ANONYMOUS` everything. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct AnonymousAcls {
-    latest: Arc<Mutex<Option<Attempt>>>,
+pub(crate) struct AnonymousAcls/*>AnonymousAclCreator*/ {
+    latest/*>latest_attempt*/: Arc<Mutex<Option<Attempt>>>,
+    /// Carries the ids of new attempts to core 0.
     sender: flume::Sender<u64>,
     receiver: flume::Receiver<u64>,
 }
@@ -32,32 +34,34 @@ impl AnonymousAcls {
         }
     }
 
-    /// Starts the attempt unless that was done before. None until it has ended.
-    pub(super) fn create(&self, attempt: u64) -> Option<Result<(), String>> {
+    /// Starts the attempt with this id unless it is already started. Returns its outcome, or `None`
+    /// until it has finished.
+    pub(super) fn create/*>poll_create*/(&self, attempt: u64) -> Option<Result<(), String>> {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         match &*latest {
-            Some((known, outcome)) if *known == attempt => return outcome.clone(),
+            Some((id, outcome)) if *id == attempt => return outcome.clone(),
             _ if self.sender.try_send(attempt).is_ok() => *latest = Some((attempt, None)),
+            // Another attempt is still queued. The caller polls again.
             _ => {}
         }
         None
     }
 
-    /// Runs on core 0 from when it has the metadata until it ends.
-    pub(crate) fn run_on_core(&self, broker: &Broker) {
+    /// Spawns the task that runs the attempts. Core 0 calls it once it has the metadata.
+    pub(crate) fn run_on_core/*>spawn_worker*/(&self, broker: &Broker) {
         let this = self.clone();
-        let core = broker.clone();
+        let task_broker = broker.clone();
         broker.runtime().spawn(async move {
             while let Ok(attempt) = this.receiver.recv_async().await {
                 let created =
-                    core.change_policy(PolicyRequest::CreateAcls(acls()), CREATE_WAIT_MAX);
+                    task_broker.change_policy(PolicyRequest::CreateAcls(acls()), CREATE_WAIT_MAX);
                 let failed = created.await.into_iter().find_map(Result::err);
                 let outcome = failed.map_or(Ok(()), |error| Err(error.to_string()));
                 if outcome.is_ok() {
                     tracing::info!("created ACLs that allow User:ANONYMOUS everything");
                 }
                 let mut latest = this.latest.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some((_, slot)) = latest.as_mut().filter(|(known, _)| *known == attempt) {
+                if let Some((_, slot)) = latest.as_mut().filter(|(id, _)| *id == attempt) {
                     *slot = Some(outcome);
                 }
             }
@@ -65,7 +69,8 @@ impl AnonymousAcls {
     }
 }
 
-fn acls() -> Vec<Acl> {
+/// Returns the ACLs that allow `User:ANONYMOUS` every operation on every resource.
+fn acls/*>anonymous_acls*/() -> Vec<Acl> {
     let allow = |(resource_type, name): (ResourceType, &str)| Acl {
         resource_type,
         pattern_type: PatternType::Literal,
@@ -75,11 +80,11 @@ fn acls() -> Vec<Acl> {
         operation: AclOperation::All,
         permission: Permission::Allow,
     };
-    let all = [
+    let resources = [
         (ResourceType::Topic, "*"),
         (ResourceType::Group, "*"),
         (ResourceType::TransactionalId, "*"),
         (ResourceType::Cluster, CLUSTER_RESOURCE),
     ];
-    all.map(allow).into()
+    resources.map(allow).into()
 }

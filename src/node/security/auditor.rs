@@ -1,4 +1,4 @@
-//! Writes what happens to tokens and to the authority into the audit log, and into the node's log.
+//! Writes events about join tokens and the authority to the audit log and to the node's log.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -13,15 +13,19 @@ use tokio::sync::Mutex;
 use crate::config::Settings;
 use crate::data_dir::blocking::on_disk;
 
-/// Anybody who reaches the port can send tokens. So the logs have a refusal of each kind at most this often.
-const REFUSAL_EVERY_MS: i64 = 1000;
+/// The shortest time between two logged refusals of one kind. Anybody who reaches the port can send
+/// tokens.
+const REFUSAL_EVERY_MS/*>REFUSAL_LOG_INTERVAL_MS*/: i64 = 1000;
 
-pub(super) struct Auditor {
-    /// Empty while this node is no member. Its audit log may be opened later.
+/// Logs uses and refusals of join tokens, and changes to the authority.
+pub(super) struct Auditor/*>SecurityAuditor*/ {
+    /// The access control that owns the audit log, which may be opened later. Empty until the node
+    /// is a member.
     access: OnceLock<Access>,
-    /// Until then, the log is opened by these for one line at a time.
+    /// The settings with which the audit log is opened for each line, until `access` is set.
     settings: Mutex<Settings>,
-    /// Of made-up tokens, and of real ones. So a stranger can't hide that a revoked token is tried.
+    /// The time of the last logged refusal of a forged token, and of a real one. They are separate,
+    /// so that forged tokens can't hide attempts with a revoked one.
     refusal_logged_ms: [AtomicI64; 2],
 }
 
@@ -34,50 +38,56 @@ impl Auditor {
         }
     }
 
+    /// Uses the node's shared audit log from now on.
     pub(super) fn attach(&self, access: &Access) {
         self.access.get_or_init(|| access.clone());
     }
 
-    pub(super) async fn change(&self, address: SocketAddr, by: Principal, change: String) {
-        tracing::info!(%address, principal = by.as_str(), "{change}");
-        self.write(move |audit| audit.change_by_peer(now(), address, &by, &change))
+    /// Logs a change that `principal` has made from `address`.
+    pub(super) async fn change/*>log_change*/(&self, address: SocketAddr, principal: Principal, change: String) {
+        tracing::info!(%address, principal = principal.as_str(), "{change}");
+        self.write(move |audit| audit.change_by_peer(now(), address, &principal, &change))
             .await;
     }
 
-    /// `token` is None unless the authority has signed it.
-    pub(super) async fn refusal(&self, address: SocketAddr, token: Option<Principal>, why: String) {
+    /// Logs a rejected join, subject to the rate limit. `token` is `None` unless the authority has
+    /// signed the token.
+    pub(super) async fn refusal/*>log_refusal*/(&self, address: SocketAddr, token: Option<Principal>, reason: String) {
         let time = now();
-        let logged = &self.refusal_logged_ms[usize::from(token.is_some())];
-        if (time.0 - logged.load(Ordering::Relaxed)).abs() < REFUSAL_EVERY_MS {
+        let last_logged_ms = &self.refusal_logged_ms[usize::from(token.is_some())];
+        if (time.0 - last_logged_ms.load(Ordering::Relaxed)).abs() < REFUSAL_EVERY_MS {
             return;
         }
-        logged.store(time.0, Ordering::Relaxed);
-        tracing::warn!(%address, "refused a machine that wants to join: {why}");
-        let line = move |audit: &Audit| {
+        last_logged_ms.store(time.0, Ordering::Relaxed);
+        tracing::warn!(%address, "refused a machine that wants to join: {reason}");
+        let write_line = move |audit: &Audit| {
             audit.login(Login {
                 time,
                 address,
                 listener: Audit::PEERS,
                 mechanism: "join token",
                 principal: token.as_ref(),
-                refusal: Some(&why),
+                refusal: Some(&reason),
             });
         };
-        self.write(line).await;
+        self.write(write_line).await;
     }
 
-    async fn write(&self, line: impl FnOnce(&Audit) + Send + 'static) {
+    /// Calls `write_line` with the audit log. Before the node is a member, it opens and flushes the
+    /// log for this call.
+    async fn write/*>with_audit_log*/(&self, write_line: impl FnOnce(&Audit) + Send + 'static) {
         if let Some(access) = self.access.get() {
-            return line(access.audit());
+            return write_line(access.audit());
         }
-        let turn = self.settings.lock().await;
-        let settings = turn.clone();
+        // The lock is held across the write, so that only one thread has the file open.
+        let guard = self.settings.lock().await;
+        let settings = guard.clone();
         on_disk(move || match settings.access() {
             Ok(access) => {
-                line(access.audit());
+                write_line(access.audit());
                 access.audit().flush();
             }
-            Err(why) => tracing::warn!("{why}"),
+            Err(reason) => tracing::warn!("{reason}"),
         })
         .await;
     }

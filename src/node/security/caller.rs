@@ -1,4 +1,4 @@
-//! Sends one request to a node. `attendant.rs` is the other end.
+//! Sends one security request to a node. `handler.rs` is the other end.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -16,21 +16,22 @@ use crate::config::peer_name::{PeerName, for_others, in_order};
 use crate::host::peer_address::RESOLVE_MAX;
 use crate::security::messages::{Reply, Request};
 
-/// For one address of a name.
-const REPLY_MAX: Duration = Duration::from_secs(3);
+/// How long a request to one address may take, including the connect.
+const REPLY_MAX/*>REPLY_TIMEOUT*/: Duration = Duration::from_secs(3);
 
-/// Why no reply has come. It is shown in a few words.
+/// The reason why a security request got no final reply. It displays as a short phrase.
 #[derive(Debug)]
-pub(super) struct NoReply {
+pub(super) struct NoReply/*>SendError*/ {
+    /// How the TLS handshake failed, if that was the cause.
     pub(super) handshake: Option<HandshakeFailure>,
-    why: String,
+    why/*>reason*/: String,
 }
 
 impl NoReply {
-    fn new(why: impl ToString) -> Self {
+    fn new(reason: impl ToString) -> Self {
         let handshake = None;
-        let why = why.to_string();
-        Self { handshake, why }
+        let reason = reason.to_string();
+        Self { handshake, why: reason }
     }
 }
 
@@ -57,40 +58,42 @@ impl fmt::Display for NoReply {
 
 impl std::error::Error for NoReply {}
 
-/// Tries each address of the name in turn. [`Reply::Later`] counts as no reply.
-pub(super) async fn send(
+/// Sends a request to the node at `name` (`host:port`), trying each of its addresses in turn.
+/// [`Reply::Later`] is returned as an error.
+pub(super) async fn send/*>send_request*/(
     name: &str,
     connector: &Connector,
     request: &Request,
 ) -> Result<Reply, NoReply> {
     let name: PeerName = name.parse().map_err(NoReply::new)?;
-    let content = serde_json::to_vec(request).expect("numbers and text are JSON");
+    let body = serde_json::to_vec(request).expect("a request always serializes to JSON");
     let mut failure = NoReply::new("it has no address");
-    let found = timeout(RESOLVE_MAX, lookup_host((&*name.host, name.port))).await;
-    let found = found.unwrap_or_else(|_| Err(io::Error::other("no name server answers")));
-    let found = found.map(|all| all.map(|address| address.ip()).collect());
-    for address in for_others(in_order(found).map_err(NoReply::new)?) {
-        let sending = send_to(SocketAddr::new(address, name.port), connector, &content);
+    let resolved = timeout(RESOLVE_MAX, lookup_host((&*name.host, name.port))).await;
+    let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("no name server answers")));
+    let resolved = resolved.map(|addresses| addresses.map(|address| address.ip()).collect());
+    for address in for_others(in_order(resolved).map_err(NoReply::new)?) {
+        let sending = send_to(SocketAddr::new(address, name.port), connector, &body);
         let sent = timeout(REPLY_MAX, sending).await;
         match sent.unwrap_or_else(|_| Err(NoReply::new("no answer"))) {
-            Ok(Reply::Later(why)) => return Err(NoReply::new(why)),
+            Ok(Reply::Later(reason)) => return Err(NoReply::new(reason)),
             Ok(reply) => return Ok(reply),
-            // A failed handshake says more than an address where nobody listens.
-            Err(why) if failure.handshake.is_none() => failure = why,
+            // Keep a handshake error, which explains more than an address where nothing listens.
+            Err(error) if failure.handshake.is_none() => failure = error,
             Err(_) => {}
         }
     }
     Err(failure)
 }
 
-async fn send_to(
+/// Opens a TLS connection, sends the encoded request, and decodes the reply.
+async fn send_to/*>send_to_address*/(
     address: SocketAddr,
     connector: &Connector,
-    content: &[u8],
+    body: &[u8],
 ) -> Result<Reply, NoReply> {
     let stream = TokioSocket::new(TcpStream::connect(address).await?, address);
     let stream = dial_tls(&Housekeeping, connector, stream).await?;
-    let reply = corelog_peers::request(&stream, content).await?;
+    let reply = corelog_peers::request(&stream, body).await?;
     let reply = reply.map_err(NoReply::new)?;
     serde_json::from_slice(&reply).map_err(|_| NoReply::new(Refusal::Versions))
 }

@@ -1,7 +1,8 @@
-//! A machine gets the authority from a node of the cluster, by its token.
+//! The joining side of a join token: a machine requests the authority from a node of the cluster.
 //!
-//! The handshake only succeeds with a node of the authority that the token names. So the token is never sent to anybody
-//! else. `grants.rs` says what the machine gets. With the authority's key it makes its own, which never leaves it.
+//! The handshake only succeeds with a node of the authority that the token names, so the token is
+//! never sent to anybody else. `grants.rs` decides what the machine receives. Once it has the
+//! authority's key, the machine generates its own key, which never leaves it.
 
 use std::time::{Duration, Instant};
 
@@ -15,38 +16,44 @@ use crate::membership::query::ASK_EVERY;
 use crate::security::caller::{NoReply, send};
 use crate::security::messages::{Machine, Reply, Request};
 
-/// How often the log repeats for whom this node waits.
-const SAY_EVERY: Duration = Duration::from_secs(5);
+/// How often the log repeats which nodes this node waits for.
+const SAY_EVERY/*>LOG_INTERVAL*/: Duration = Duration::from_secs(5);
 
-pub(super) const APPLICANT_LIFETIME: Duration = Duration::from_secs(600);
-const RENEW_EVERY: Duration = Duration::from_secs(60);
+/// The lifetime of the certificate that a machine uses until it is admitted.
+pub(super) const APPLICANT_LIFETIME/*>APPLICANT_CERTIFICATE_LIFETIME*/: Duration = Duration::from_secs(600);
+/// How often an applicant requests a new short-lived certificate.
+const RENEW_EVERY/*>RENEW_INTERVAL*/: Duration = Duration::from_secs(60);
 
-/// A machine with a token, and without the authority's key.
-pub(super) struct Enrolment {
+/// Exchanges a join token for credentials, on a machine that lacks the authority's key.
+pub(super) struct Enrolment/*>TokenEnrolment*/ {
     pub(super) token: Token,
-    /// See [`Machine`].
+    /// A secret that makes all attempts of this machine count as one use of the token.
     pub(super) secret: SecretString,
+    /// The incarnation of the local data directory.
     pub(super) incarnation: u64,
-    /// The nodes that may take the token.
-    pub(super) names: Vec<String>,
+    /// The `host:port` of each node that may accept the token.
+    pub(super) names/*>peer_names*/: Vec<String>,
 }
 
-pub(super) enum Granted {
+/// The credentials that a machine has received for its token.
+pub(super) enum Granted/*>GrantedCredentials*/ {
+    /// The authority's key, with which the node issues its own certificate.
     Key(KeyRing),
-    /// With the trusted authorities: at least one.
+    /// A short-lived certificate, and the trusted authorities, of which there is at least one.
     Certificate(Identity, Vec<Anchor>),
 }
 
 impl Enrolment {
-    /// Asks until a node grants something.
+    /// Presents the token until a node grants the authority's key or a short-lived certificate.
     ///
     /// # Errors
-    /// The token is refused, or waiting would not help.
-    pub(super) async fn apply(&self) -> Result<Granted, Error> {
+    /// If the token is rejected, or if retrying can't help.
+    pub(super) async fn apply/*>request_credentials*/(&self) -> Result<Granted, Error> {
         self.ask(self.machine()).await
     }
 
-    /// As [`Enrolment::apply`], for a member.
+    /// Presents the token until a node grants the authority's key. The machine must be a member by
+    /// now.
     pub(super) async fn fetch_key(&self) -> Result<KeyRing, Error> {
         match self
             .ask(Machine {
@@ -62,8 +69,8 @@ impl Enrolment {
         }
     }
 
-    /// Keeps the short certificate fresh. It only ends with the reason why the token is refused.
-    pub(super) async fn renew(&self, tls: &MutualTls) -> Error {
+    /// Renews the short-lived certificate periodically. Returns only when the token is rejected.
+    pub(super) async fn renew/*>renew_until_refused*/(&self, tls: &MutualTls) -> Error {
         loop {
             sleep(RENEW_EVERY).await;
             match self.apply().await {
@@ -71,13 +78,14 @@ impl Enrolment {
                     tls.trusted().replace(trusted);
                     tls.renew(&identity);
                 }
-                // It has just been admitted, and is about to hear of that.
+                // The machine has just been admitted, and will learn that soon.
                 Ok(Granted::Key(_)) => {}
                 Err(error) => return error,
             }
         }
     }
 
+    /// Returns how this machine identifies itself in a join request.
     fn machine(&self) -> Machine {
         Machine {
             secret: self.secret.expose_secret().to_owned(),
@@ -86,7 +94,8 @@ impl Enrolment {
         }
     }
 
-    async fn ask(&self, machine: Machine) -> Result<Granted, Error> {
+    /// Sends the join request to each node in turn, until one replies or retrying can't help.
+    async fn ask/*>send_join*/(&self, machine: Machine) -> Result<Granted, Error> {
         if self.names.is_empty() {
             return Err(
                 "the token needs a node to show it to: name one with --join HOST:9292".into(),
@@ -97,32 +106,34 @@ impl Enrolment {
             token: self.token.text().expose_secret().to_owned(),
             machine: Some(machine),
         };
-        let mut due = Instant::now();
+        let mut next_log_at = Instant::now();
         loop {
-            let mut silent = Vec::new();
+            let mut failures = Vec::new();
             for name in &self.names {
                 match send(name, &connector, &request).await {
                     Ok(reply) => return accept(&self.token, name, reply),
-                    Err(why) => silent.push((name, why)),
+                    Err(error) => failures.push((name, error)),
                 }
             }
-            if let Some(why) = hopeless(&silent) {
-                return Err(why.into());
+            if let Some(error) = hopeless(&failures) {
+                return Err(error.into());
             }
-            if Instant::now() >= due {
-                let each: Vec<_> = silent
+            if Instant::now() >= next_log_at {
+                let details: Vec<_> = failures
                     .iter()
-                    .map(|(name, why)| format!("{name} ({why})"))
+                    .map(|(name, error)| format!("{name} ({error})"))
                     .collect();
-                tracing::info!("waits for a node that takes its token: {}", each.join(", "));
-                due = Instant::now() + SAY_EVERY;
+                tracing::info!("waits for a node that takes its token: {}", details.join(", "));
+                next_log_at = Instant::now() + SAY_EVERY;
             }
             sleep(ASK_EVERY).await;
         }
     }
 }
 
-fn accept(token: &Token, name: &str, reply: Reply) -> Result<Granted, Error> {
+/// Extracts the credentials from the reply of the node `name`, and checks that they include the
+/// authority that the token names.
+fn accept/*>parse_join_reply*/(token: &Token, name: &str, reply: Reply) -> Result<Granted, Error> {
     let granted = match reply {
         Reply::Refused(reason) => {
             return Err(reason).with_context(|| format!("{name} refuses this node"));
@@ -137,12 +148,12 @@ fn accept(token: &Token, name: &str, reply: Reply) -> Result<Granted, Error> {
                 .iter()
                 .flat_map(|pem| Anchor::from_pem(pem.as_bytes()))
                 .collect();
-            let is_named = trusted
+            let has_token_authority = trusted
                 .iter()
-                .any(|one| one.fingerprint() == token.authority());
+                .any(|anchor| anchor.fingerprint() == token.authority());
             let identity = Identity::from_pem(pem.as_bytes(), None).ok();
             identity
-                .filter(|_| is_named)
+                .filter(|_| has_token_authority)
                 .map(|identity| Granted::Certificate(identity, trusted))
         }
         _ => None,
@@ -150,21 +161,22 @@ fn accept(token: &Token, name: &str, reply: Reply) -> Result<Granted, Error> {
     granted.ok_or_else(|| format!("{name} has not sent the authority that the token names").into())
 }
 
-/// Why none of these nodes will ever take the token. One that isn't started may still do so.
-fn hopeless(silent: &[(&String, NoReply)]) -> Option<String> {
-    let with = |failure| {
-        silent
+/// Returns a message if retrying can't help: a node has another authority, or no node has TLS. A
+/// node that is not started may still accept the token later.
+fn hopeless/*>permanent_failure*/(failures: &[(&String, NoReply)]) -> Option<String> {
+    let failed_with = |failure| {
+        failures
             .iter()
-            .filter(move |(_, why)| why.handshake == Some(failure))
+            .filter(move |(_, error)| error.handshake == Some(failure))
     };
-    if let Some((name, _)) = with(HandshakeFailure::Foreign).next() {
+    if let Some((name, _)) = failed_with(HandshakeFailure::Foreign).next() {
         return Some(format!(
             "this node can't join {name}: {}",
             TokenRefusal::Foreign
         ));
     }
-    let (name, _) = silent.first()?;
-    (with(HandshakeFailure::Plain).count() == silent.len()).then(|| {
+    let (name, _) = failures.first()?;
+    (failed_with(HandshakeFailure::Plain).count() == failures.len()).then(|| {
         format!(
             "this node can't join {name} by a token, because that node has no certificate. Restart the node of the \
              machine where `corelog security init` has run, and name that one in --join"

@@ -1,4 +1,4 @@
-//! The housekeeping thread's way to the metadata's security entries, through core 0.
+//! Lets the housekeeping thread read and change the metadata's security entries through core 0.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,57 +7,67 @@ use corelog_broker::Broker;
 use corelog_cluster::{Image, PolicyRequest};
 use tokio::sync::oneshot;
 
-const JOBS_MAX: usize = 32;
-const SET_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How many requests can wait for core 0.
+const JOBS_MAX/*>QUEUED_REQUESTS_MAX*/: usize = 32;
+/// How long the controller may take to commit a change.
+const SET_WAIT_MAX/*>CHANGE_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// By key.
-pub(super) type Values = BTreeMap<String, Vec<u8>>;
+/// A copy of the metadata's security entries, by key.
+pub(super) type Values/*>SecurityEntryMap*/ = BTreeMap<String, Vec<u8>>;
 
-pub(super) enum Job {
-    /// Takes the entries as this node has them.
-    Read,
-    /// The controller quorum confirms first that there are no later ones.
-    Confirm,
+/// An operation on the metadata's security entries, which core 0 runs.
+pub(super) enum Job/*>EntriesRequest*/ {
+    /// Reads this node's entries, which may be stale.
+    Read/*>ReadLocal*/,
+    /// Reads the entries after the controller quorum has confirmed that they are current.
+    Confirm/*>ReadConfirmed*/,
+    /// Commits a change through the controller, then reads the entries.
     Change(PolicyRequest),
 }
 
-type Asked = (Job, oneshot::Sender<Result<Values, String>>);
+/// A request, and the channel for its reply.
+type Asked/*>QueuedRequest*/ = (Job, oneshot::Sender<Result<Values, String>>);
 
-/// Clones are the same.
+/// Sends requests about the metadata's security entries to core 0. Clones share the channel.
 #[derive(Clone)]
-pub(super) struct Entries(flume::Sender<Asked>, flume::Receiver<Asked>);
+pub(super) struct Entries/*>SecurityEntriesHandle*/ {
+    sender: flume::Sender<Asked>,
+    receiver: flume::Receiver<Asked>,
+}
 
 impl Entries {
     pub(super) fn new() -> Self {
         let (sender, receiver) = flume::bounded(JOBS_MAX);
-        Self(sender, receiver)
+        Self { sender, receiver }
     }
 
-    /// Gives the entries after the job. It waits until the node has registered. A change that fails or is cancelled may
-    /// still happen.
-    pub(super) async fn ask(&self, job: Job) -> Result<Values, String> {
-        let (answer, answered) = oneshot::channel();
-        // It can't fail, because this holds a receiver.
-        let _ = self.0.send_async((job, answer)).await;
-        answered.await.map_err(|_| "it is stopping")?
+    /// Runs a request on core 0, and returns all entries afterwards. It waits until the node has
+    /// registered. A change that fails or is cancelled may still be committed.
+    pub(super) async fn ask/*>request*/(&self, request: Job) -> Result<Values, String> {
+        let (reply_sender, reply) = oneshot::channel();
+        // The send can't fail, because `self` holds a receiver.
+        let _ = self.sender.send_async((request, reply_sender)).await;
+        reply.await.map_err(|_| "it is stopping")?
     }
 
-    /// Runs on core 0 from when it has the metadata until it ends.
-    pub(super) fn run_on_core(&self, broker: &Broker) {
-        let jobs = self.1.clone();
-        let core = broker.clone();
+    /// Spawns the task that runs the requests. Core 0 calls it once it has the metadata.
+    pub(super) fn run_on_core/*>spawn_worker*/(&self, broker: &Broker) {
+        let requests = self.receiver.clone();
+        let task_broker = broker.clone();
         broker.runtime().spawn(async move {
-            while let Ok((job, answer)) = jobs.recv_async().await {
-                if !answer.is_closed() {
-                    let _ = answer.send(run(&core, job).await);
+            while let Ok((request, reply_sender)) = requests.recv_async().await {
+                // Skip a request whose caller has stopped waiting.
+                if !reply_sender.is_closed() {
+                    let _ = reply_sender.send(run(&task_broker, request).await);
                 }
             }
         });
     }
 }
 
-async fn run(broker: &Broker, job: Job) -> Result<Values, String> {
-    match job {
+/// Runs one request on core 0, and returns all entries afterwards.
+async fn run/*>execute_request*/(broker: &Broker, request: Job) -> Result<Values, String> {
+    match request {
         Job::Confirm if !broker.confirm_metadata().await => {
             return Err("it reaches no controller quorum".into());
         }
@@ -71,8 +81,9 @@ async fn run(broker: &Broker, job: Job) -> Result<Values, String> {
     Ok(broker.image(values))
 }
 
-fn values(image: &Image) -> Values {
-    let all = image.security_entries().with_prefix("");
-    all.map(|(key, value)| (key.to_owned(), value.to_vec()))
+/// Copies all security entries out of the metadata.
+fn values/*>copy_entries*/(image: &Image) -> Values {
+    let entries = image.security_entries().with_prefix("");
+    entries.map(|(key, value)| (key.to_owned(), value.to_vec()))
         .collect()
 }

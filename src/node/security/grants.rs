@@ -1,17 +1,19 @@
-//! Decides what a valid token buys. The first row that fits decides:
+//! Decides what a machine receives for a valid join token. The first matching row applies:
 //!
-//! | the node that is asked | the machine | it gets | needs the controller quorum |
-//! |---|---|---|---|
-//! | forms a new cluster | any | the authority's key | no |
-//! | is no member otherwise | any | nothing yet | |
-//! | has members that may run an earlier version, which knows no applicants | any | the key | no |
-//! | lists the machine's data directory as a member's | that member is not running | the key | no |
-//! | hears no majority of the voters | any other | a short certificate: it may be the voter that is missing | no |
-//! | any other | any other | a short certificate | yes |
+//! | the node that receives the token | it grants | needs quorum |
+//! |---|---|---|
+//! | is forming a new cluster | the authority's key | no |
+//! | is otherwise not a member | nothing yet | |
+//! | has members that may run a version without applicants | the key | no |
+//! | lists the machine's data directory as that of a stopped member | the key | no |
+//! | is not connected to a majority of the voters | a short-lived certificate | no |
+//! | any other | a short-lived certificate | yes |
 //!
-//! With the short certificate a machine asks for its admission. Then it is listed, and shows its token again.
+//! A machine requests admission with the short-lived certificate. Once it is listed as a member, it
+//! presents its token again.
 //!
-//! Nothing proves that a data directory is the machine's own: any applicant can read the members' incarnations.
+//! Nothing proves that a data directory belongs to the machine: any applicant can read the members'
+//! incarnations.
 
 use corelog_base::NodeId;
 use corelog_cluster::{LEVEL_OF_JOIN_TOKENS, LEVELS};
@@ -19,40 +21,48 @@ use corelog_peers::MemberInfo;
 
 use crate::security::messages::Machine;
 
+/// The credentials that a machine receives for a valid join token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Grant {
-    /// The metadata can't record it.
+pub(super) enum Grant/*>JoinGrant*/ {
+    /// The authority's key. The use is recorded locally, because the metadata can't record it yet.
     Key,
-    KeyOfMember(NodeId),
+    /// The authority's key, for a machine that claims the data directory of this stopped member.
+    KeyOfMember/*>KeyForMember*/(NodeId),
+    /// A short-lived certificate, recorded only locally. There is no quorum, and the machine may be
+    /// the missing voter.
     CertificateWithoutQuorum,
+    /// A short-lived certificate, once the metadata has recorded the use.
     Certificate,
-    Later(&'static str),
+    /// Nothing yet, for this reason.
+    Later/*>RetryLater*/(&'static str),
 }
 
-/// What a member grants. `runs` says whether a member is this node, or is connected with it.
-pub(super) fn grant(
-    level: u16,
+/// Decides what a member grants for a valid token. `is_running` returns whether a member is this
+/// node or is connected to it. `machine` is `None` if it runs an older version.
+pub(super) fn grant/*>decide_grant*/(
+    feature_level: u16,
     members: &[MemberInfo],
-    runs: impl Fn(&MemberInfo) -> bool,
+    is_running: impl Fn(&MemberInfo) -> bool,
     machine: Option<&Machine>,
 ) -> Grant {
-    // A new cluster has the lowest level until all its nodes have registered.
-    if (LEVELS.start() + 1..LEVEL_OF_JOIN_TOKENS).contains(&level) {
+    // The range excludes the lowest feature level, which a new cluster has until all its nodes have
+    // registered.
+    if (LEVELS.start() + 1..LEVEL_OF_JOIN_TOKENS).contains(&feature_level) {
         return Grant::Key;
     }
     let Some(machine) = machine else {
         return Grant::Later("the machine runs an older version of corelog");
     };
-    let is_it =
+    let has_same_data_dir =
         |member: &&MemberInfo| member.incarnation == machine.incarnation && member.incarnation != 0;
     let voters = members.iter().filter(|member| !member.is_learner);
-    let has_majority = voters.clone().filter(|voter| runs(voter)).count() > voters.count() / 2;
-    match members.iter().find(is_it) {
-        Some(member) if runs(member) => Grant::Later("a node with this data directory is running"),
+    let has_majority = voters.clone().filter(|voter| is_running(voter)).count() > voters.count() / 2;
+    match members.iter().find(has_same_data_dir) {
+        Some(member) if is_running(member) => Grant::Later("a node with this data directory is running"),
         Some(member) => Grant::KeyOfMember(NodeId(member.node)),
         None if machine.needs_key => Grant::Later("it knows no member with this data directory"),
         None if !has_majority => Grant::CertificateWithoutQuorum,
-        None if level < LEVEL_OF_JOIN_TOKENS => Grant::Later("it is starting"),
+        None if feature_level < LEVEL_OF_JOIN_TOKENS => Grant::Later("it is starting"),
         None => Grant::Certificate,
     }
 }
@@ -71,14 +81,14 @@ mod tests {
             is_learner: false,
             is_new: false,
         });
-        let check = |level, running, machine: Option<(u64, bool)>| {
+        let check = |feature_level, running, machine: Option<(u64, bool)>| {
             let machine = machine.map(|(incarnation, needs_key)| Machine {
                 secret: String::new(),
                 incarnation,
                 needs_key,
             });
             grant(
-                level,
+                feature_level,
                 &members,
                 |member| member.node <= running,
                 machine.as_ref(),
@@ -94,13 +104,13 @@ mod tests {
             check(6, 1, Some((99, false))),
             Grant::CertificateWithoutQuorum
         );
-        for (level, machine) in [
+        for (feature_level, machine) in [
             (6, None),
             (6, Some((12, true))),
             (6, Some((99, true))),
             (2, Some((99, false))),
         ] {
-            assert!(matches!(check(level, 2, machine), Grant::Later(_)));
+            assert!(matches!(check(feature_level, 2, machine), Grant::Later(_)));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps this node's certificate right and fresh. The node has the authority's key, so this needs no other node.
+//! Issues and renews this node's certificate. The node has the authority's key, so it needs no
+//! other node for that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,41 +20,49 @@ use crate::host::own_names::own_names;
 use crate::host::peer_address::PeerAddress;
 use crate::security::messages::Step;
 
-/// The clock may jump, so the time of the renewal is not waited for in one piece.
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
-const LOOKS_PER_LIFETIME_MIN: u32 = 20;
+/// The longest pause between two checks for a renewal. One long sleep would miss a jump of the
+/// clock.
+const LOOK_EVERY_MAX/*>RENEWAL_CHECK_INTERVAL_MAX*/: Duration = Duration::from_secs(60);
+/// A certificate is checked for renewal at least this many times during its lifetime.
+const LOOKS_PER_LIFETIME_MIN/*>CHECKS_PER_LIFETIME_MIN*/: u32 = 20;
 
-pub(super) struct Keeper {
+/// Owns the authority's keys and this node's certificate: it issues, stores and renews them.
+pub(super) struct Keeper/*>CertificateManager*/ {
+    /// The security directory.
     dir: Directory,
     keys: KeyRing,
-    in_use: watch::Sender<InUse>,
+    /// Publishes the keys after each change.
+    in_use/*>active_keys*/: watch::Sender<InUse>,
     tls: MutualTls,
-    order: Order,
-    /// What the directory holds.
-    stored: Identity,
+    /// The holder, hosts and lifetime that the certificate must have.
+    order/*>spec*/: Order,
+    /// The node's key and certificate, as stored in the directory.
+    stored/*>stored_identity*/: Identity,
 }
 
-/// What is stored, and counts for new connections.
+/// The stored authorities and certificate that apply to new connections.
 #[derive(Clone)]
-pub(super) struct InUse {
+pub(super) struct InUse/*>ActiveKeys*/ {
     pub(super) keys: KeyRing,
-    /// Of the node's certificate.
-    pub(super) expires: TimestampMs,
+    /// The time at which the node's certificate expires.
+    pub(super) expires/*>certificate_expiry*/: TimestampMs,
 }
 
-/// Who the certificate of this data directory's node names.
-pub(super) fn holder(member: &Member) -> Holder {
-    member.me().map_or(Holder::Blank, |me| {
+/// Returns the identity that the node's certificate must name: its membership, or blank before it
+/// has joined.
+pub(super) fn holder/*>certificate_holder*/(member: &Member) -> Holder {
+    member.me().map_or(Holder::Blank, |local| {
         Holder::Member(Membership {
-            node: me.replica.node,
-            replica: me.replica.id,
-            incarnation: me.incarnation,
+            node: local.replica.node,
+            replica: local.replica.id,
+            incarnation: local.incarnation,
         })
     })
 }
 
-/// A certificate for this machine, and for every host by which the settings tell this node.
-pub(super) fn order(settings: &Settings, holder: Holder, own: Option<&PeerAddress>) -> Order {
+/// Describes a certificate that is valid for this machine's names, and for every host that the node
+/// advertises or listens on.
+pub(super) fn order/*>certificate_spec*/(settings: &Settings, holder: Holder, peer_address: Option<&PeerAddress>) -> Order {
     let mut hosts = own_names();
     hosts.extend(settings.security.names.iter().cloned());
     let mut listens = vec![settings.http_listen];
@@ -65,11 +74,11 @@ pub(super) fn order(settings: &Settings, holder: Holder, own: Option<&PeerAddres
         hosts.push(settings.native_host(listen));
         listens.push(listen);
     }
-    hosts.extend(own.map(|own| own.name.host.clone()));
+    hosts.extend(peer_address.map(|peer_address| peer_address.name.host.clone()));
     let addresses = listens
         .iter()
-        .map(|at| at.ip())
-        .filter(|at| !at.is_unspecified());
+        .map(|address| address.ip())
+        .filter(|address| !address.is_unspecified());
     hosts.extend(addresses.map(|address| address.to_string()));
     hosts.sort();
     hosts.dedup();
@@ -80,64 +89,67 @@ pub(super) fn order(settings: &Settings, holder: Holder, own: Option<&PeerAddres
     }
 }
 
-fn show_expiry(certificate: &str, expires: TimestampMs) {
+/// Sets the expiry metric that has the label `certificate`.
+fn show_expiry/*>set_expiry_metric*/(certificate: &str, expires: TimestampMs) {
     CERTIFICATE_EXPIRY.set(certificate, (expires.0 / 1000) as f64);
 }
 
 impl Keeper {
-    /// Keeps the stored certificate if it meets the order, and otherwise stores a new one. It blocks. `earlier` is
-    /// the TLS that the node has had as an applicant.
+    /// Stores the authority, and issues a certificate unless the stored one matches `spec`.
+    /// `applicant_tls` is reused if the node has had TLS as an applicant. It blocks on file I/O.
     ///
     /// # Errors
-    /// What could not be written.
+    /// If a file can't be written.
     pub(super) fn open(
         dir: Directory,
         keys: KeyRing,
-        order: Order,
+        spec: Order,
         stage: Stage,
-        earlier: Option<MutualTls>,
+        applicant_tls: Option<MutualTls>,
     ) -> Result<Self, Error> {
         dir.store_authority(&keys)?;
         let authority = keys.signer();
-        let is_good = |found: &Identity| {
-            order.is_met_by(found, now())
-                && authority.anchor().holder(found.chain()) == order.holder
+        let is_usable = |identity: &Identity| {
+            spec.is_met_by(identity, now())
+                && authority.anchor().holder(identity.chain()) == spec.holder
         };
-        let stored = match dir.node_key().filter(is_good) {
-            Some(found) => found,
+        let stored = match dir.node_key().filter(is_usable) {
+            Some(identity) => identity,
             None => {
-                let key = authority.issue(&order, now())?;
+                let key = authority.issue(&spec, now())?;
                 dir.store_node_key(&key)?;
                 key.identity
             }
         };
-        let tls = earlier.unwrap_or_else(|| MutualTls::new(authority.anchor(), &stored, stage));
+        let tls = applicant_tls.unwrap_or_else(|| MutualTls::new(authority.anchor(), &stored, stage));
         tls.trusted().replace(keys.anchors());
         tls.renew(&stored);
-        let in_use = watch::Sender::new(InUse {
+        let active_keys = watch::Sender::new(InUse {
             keys: keys.clone(),
             expires: stored.certificate().not_after,
         });
-        let keeper = Self {
+        let manager = Self {
             dir,
             keys,
-            in_use,
+            in_use: active_keys,
             tls,
-            order,
+            order: spec,
             stored,
         };
-        keeper.publish();
-        Ok(keeper)
+        manager.publish();
+        Ok(manager)
     }
 
     pub(super) fn tls(&self) -> MutualTls {
         self.tls.clone()
     }
 
-    pub(super) fn in_use(&self) -> watch::Receiver<InUse> {
+    /// Returns a receiver that always has the keys in use.
+    pub(super) fn in_use/*>subscribe*/(&self) -> watch::Receiver<InUse> {
         self.in_use.subscribe()
     }
 
+    /// Updates the expiry metrics, and sends the current keys to the subscribers.
     fn publish(&self) {
         let keys = self.keys.clone();
         let expires = self.stored.certificate().not_after;
@@ -147,10 +159,12 @@ impl Keeper {
         self.in_use.send_replace(InUse { keys, expires });
     }
 
-    /// The rename of `authority.key` takes the step. After a kill, the start makes the other files from that one.
+    /// Applies one step of replacing the authority, and reissues the certificate if the signer has
+    /// changed. The rename of `authority.key` commits the step. After a crash, startup derives the
+    /// other files from it.
     ///
     /// # Errors
-    /// The step is out of turn, or what could not be written. It may be repeated.
+    /// If the step is out of order, or a file can't be written. The step may be repeated.
     pub(super) async fn rotate(&mut self, step: &Step) -> Result<(), Error> {
         let dir = self.dir.clone();
         let keys = step.apply(&self.keys)?;
@@ -163,12 +177,12 @@ impl Keeper {
         Ok(())
     }
 
-    /// The certificate says this from now on.
+    /// Changes what the certificate must contain, and reissues it unless it already matches.
     ///
     /// # Errors
-    /// What could not be written.
-    pub(super) async fn reorder(&mut self, order: Order) -> Result<(), Error> {
-        self.order = order;
+    /// If the certificate can't be written.
+    pub(super) async fn reorder/*>set_spec*/(&mut self, spec: Order) -> Result<(), Error> {
+        self.order = spec;
         if self.order.is_met_by(&self.stored, now()) {
             Ok(())
         } else {
@@ -176,7 +190,8 @@ impl Keeper {
         }
     }
 
-    /// Other nodes see the new certificate also if the disk is full or hangs. The listeners read it from the file.
+    /// Issues and stores a new certificate. Peer connections use it at once, even if the disk is
+    /// full or hangs. The client listeners read it from the file.
     async fn issue(&mut self) -> Result<(), Error> {
         let key = self.keys.signer().issue(&self.order, now())?;
         self.tls.renew(&key.identity);
@@ -186,22 +201,22 @@ impl Keeper {
         Ok(())
     }
 
-    /// Never returns.
-    pub(super) async fn renew(keeper: Arc<Mutex<Self>>) {
+    /// Renews the certificate whenever it is due. Never returns.
+    pub(super) async fn renew/*>renewal_loop*/(manager: Arc<Mutex<Self>>) {
         loop {
-            let lifetime = keeper.lock().await.renew_if_due().await;
+            let lifetime = manager.lock().await.renew_if_due().await;
             sleep(LOOK_EVERY_MAX.min(lifetime / LOOKS_PER_LIFETIME_MIN)).await;
         }
     }
 
-    /// Gives the lifetime of a certificate.
+    /// Renews the certificate if it is due or no longer matches. Returns the configured lifetime.
     async fn renew_if_due(&mut self) -> Duration {
         if self.order.is_due(&self.stored, now()) || !self.order.is_met_by(&self.stored, now()) {
             let issued = self.issue().await;
             let expires = date(self.stored.certificate().not_after);
             match issued {
                 Ok(()) => tracing::info!(expires, "renewed this node's certificate"),
-                Err(why) => tracing::warn!(expires, "cannot renew this node's certificate: {why}"),
+                Err(error) => tracing::warn!(expires, "cannot renew this node's certificate: {error}"),
             }
         }
         self.order.lifetime

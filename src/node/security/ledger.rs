@@ -1,8 +1,9 @@
-//! The uses and revocations of join tokens.
+//! Records the uses and revocations of join tokens.
 //!
-//! The metadata has a security entry `token/ID` per token, in JSON. Each node also keeps all records in `tokens.json`,
-//! because it must judge tokens without a controller quorum, and before its cluster is formed. A record only grows. So
-//! the two are merged in both directions, and a kill between their writes loses nothing.
+//! The metadata has a security entry `token/ID` per token, in JSON. Each node also keeps all
+//! records in `tokens.json`, because it must check tokens without a controller quorum, and before
+//! its cluster is formed. A record only grows. So the two are merged in both directions, and a
+//! crash between their writes loses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,51 +22,61 @@ use crate::security::entries::{Entries, Job, Values};
 use crate::security::messages::ListedToken;
 
 /// The uses of a token are counted up to this number.
-pub const USES_MAX: u16 = 1000;
+pub const USES_MAX/*>TOKEN_USES_MAX*/: u16 = 1000;
 
-const PREFIX: &str = "token/";
-/// A record outlasts its token, because another node's clock may be late.
-const KEPT_MS: i64 = 3_600_000;
-/// It leaves time for a reply.
-const QUORUM_WAIT: Duration = Duration::from_secs(1);
+/// The start of a token's key among the metadata's security entries.
+const PREFIX/*>TOKEN_KEY_PREFIX*/: &str = "token/";
+/// How long a record is kept after its token expires, because another node's clock may be behind.
+const KEPT_MS/*>EXPIRED_RETENTION_MS*/: i64 = 3_600_000;
+/// How long one request to the metadata may take. It is short, to leave time for the reply to the
+/// caller.
+const QUORUM_WAIT/*>QUORUM_TIMEOUT*/: Duration = Duration::from_secs(1);
 
-/// What is known of a token. The token can't be made from it.
+/// The limits, uses and revocation of one join token. The token can't be derived from it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct TokenRecord {
     pub(super) expires_ms: i64,
+    /// How many machines may use the token. `None` means any number.
     uses_max: Option<u16>,
     is_revoked: bool,
-    /// Its fingerprint.
+    /// The fingerprint of the authority that has signed the token.
     pub(super) authority: String,
     /// A hash per machine that has used the token.
     machines: BTreeSet<String>,
 }
 
-/// By the ids of the tokens.
-pub(super) type Records = BTreeMap<String, TokenRecord>;
+/// The records of join tokens, by token id.
+pub(super) type Records/*>TokenRecords*/ = BTreeMap<String, TokenRecord>;
 
-pub(super) enum Unrecorded {
+/// The reason why an operation on a token's record has failed.
+pub(super) enum Unrecorded/*>LedgerError*/ {
+    /// The token is invalid, revoked or used up.
     Refused(TokenRefusal),
+    /// The controller quorum has not confirmed the current records.
     NoQuorum(String),
-    /// Another node was faster, or the outcome is not known.
-    Unwritten(String),
+    /// Another node has changed the record first, or the outcome of the write is unknown.
+    Unwritten/*>WriteFailed*/(String),
 }
 
-pub(super) struct Ledger {
+/// The records of all join tokens, kept both in `tokens.json` and in the metadata.
+pub(super) struct Ledger/*>TokenLedger*/ {
     dir: Directory,
     entries: Entries,
-    known: Mutex<Known>,
+    known/*>local*/: Mutex<Known>,
+    /// Whether the controller quorum has confirmed the records since this node started.
     is_confirmed: AtomicBool,
 }
 
-struct Known {
+/// This node's copy of the token records.
+struct Known/*>LocalRecords*/ {
     records: Records,
-    /// The last write of the file has failed.
+    /// Whether the last write of `tokens.json` has failed.
     is_unsaved: bool,
 }
 
 impl TokenRecord {
-    pub(super) fn of(token: &Token) -> Self {
+    /// Creates the record of an unused token.
+    pub(super) fn of/*>new*/(token: &Token) -> Self {
         Self {
             expires_ms: token.expires().0,
             uses_max: token.uses_max().map(u16::from),
@@ -75,12 +86,15 @@ impl TokenRecord {
         }
     }
 
-    pub(super) fn used_by(mut self, machine: String) -> Self {
+    /// Adds a use by the machine with this hash.
+    pub(super) fn used_by/*>with_use*/(mut self, machine: String) -> Self {
         self.machines.insert(machine);
         self
     }
 
-    pub(super) fn revocation(self) -> Self {
+    /// Returns the update that revokes the token. It has no machines, so that it doesn't count as a
+    /// use.
+    pub(super) fn revocation/*>into_revocation*/(self) -> Self {
         Self {
             is_revoked: true,
             machines: BTreeSet::new(),
@@ -88,11 +102,14 @@ impl TokenRecord {
         }
     }
 
+    /// Returns the token's row for `corelog security token list`.
     pub(super) fn summary(&self) -> ListedToken {
-        let state = match (self.is_revoked, self.is_used_up()) {
-            (true, _) => "revoked",
-            (_, true) => "used-up",
-            _ => "valid",
+        let state = if self.is_revoked {
+            "revoked"
+        } else if self.is_used_up() {
+            "used-up"
+        } else {
+            "valid"
         };
         ListedToken {
             expires_ms: self.expires_ms,
@@ -107,162 +124,173 @@ impl TokenRecord {
             .is_some_and(|max| self.machines.len() >= max.into())
     }
 
+    /// Adds the revocation and the machines of `other`, up to [`USES_MAX`] machines.
     fn merge(&mut self, other: &Self) {
         self.is_revoked |= other.is_revoked;
-        let all = self.machines.union(&other.machines);
-        self.machines = all.take(USES_MAX.into()).cloned().collect();
+        let machines = self.machines.union(&other.machines);
+        self.machines = machines.take(USES_MAX.into()).cloned().collect();
     }
 
-    /// This news merged with what is known, unless it is a use that the token doesn't allow.
-    fn onto(mut self, known: Option<&Self>) -> Result<Self, Unrecorded> {
-        let Some(known) = known else { return Ok(self) };
-        if known.is_revoked && !self.machines.is_empty() {
+    /// Merges this update with the `existing` record. Fails if it is a use that the token doesn't
+    /// allow.
+    fn onto/*>apply_to*/(mut self, existing: Option<&Self>) -> Result<Self, Unrecorded> {
+        let Some(existing) = existing else { return Ok(self) };
+        if existing.is_revoked && !self.machines.is_empty() {
             return Err(Unrecorded::Refused(TokenRefusal::Revoked));
         }
-        if known.is_used_up() && !self.machines.is_subset(&known.machines) {
+        // A machine that is already counted may try again.
+        if existing.is_used_up() && !self.machines.is_subset(&existing.machines) {
             return Err(Unrecorded::Refused(TokenRefusal::UsedUp));
         }
-        self.merge(known);
+        self.merge(existing);
         Ok(self)
     }
 }
 
 impl Ledger {
-    /// It blocks.
+    /// Loads `tokens.json` from the security directory, if it exists. It blocks on file I/O.
     ///
     /// # Errors
-    /// The file can't be read.
+    /// If the file can't be read or parsed.
     pub(super) fn open(dir: Directory) -> Result<Self, Error> {
         let records = dir.tokens()?.map(|json| serde_json::from_slice(&json));
-        let records = records.transpose().map_err(|why| {
+        let records = records.transpose().map_err(|error| {
             let dir = dir.path().display();
-            format!("tokens.json in {dir} is corrupt ({why}): delete it, and the node gets it from the metadata")
+            format!("tokens.json in {dir} is corrupt ({error}): delete it, and the node gets it from the metadata")
         })?;
-        let known = Mutex::new(Known {
+        let local = Mutex::new(Known {
             records: records.unwrap_or_default(),
             is_unsaved: false,
         });
         Ok(Self {
             dir,
             entries: Entries::new(),
-            known,
+            known: local,
             is_confirmed: AtomicBool::new(false),
         })
     }
 
+    /// Returns the handle whose worker core 0 must run.
     pub(super) fn entries(&self) -> Entries {
         self.entries.clone()
     }
 
-    /// All records, as the controller quorum confirms them.
+    /// Returns all records, after the controller quorum has confirmed that they are current.
     pub(super) async fn list(&self) -> Result<Records, Unrecorded> {
-        let values = self.ask(Job::Confirm).await.map_err(Unrecorded::NoQuorum)?;
-        let records = self.learn(records_in(&values)).await;
+        let entries = self.ask(Job::Confirm).await.map_err(Unrecorded::NoQuorum)?;
+        let records = self.learn(records_in(&entries)).await;
         self.is_confirmed.store(true, Ordering::Release);
         Ok(records)
     }
 
-    /// Whether this node has learnt what happened while it was down.
+    /// Returns whether this node has caught up with the changes made while it was down.
     pub(super) fn is_confirmed(&self) -> bool {
         self.is_confirmed.load(Ordering::Acquire)
     }
 
-    /// Commits a new token, a use or a revocation to the metadata. Of two uses at the same time, one has to try again.
-    pub(super) async fn commit(&self, id: &str, news: TokenRecord) -> Result<(), Unrecorded> {
-        let values = self.ask(Job::Confirm).await.map_err(Unrecorded::NoQuorum)?;
-        let record = news.onto(self.learn(records_in(&values)).await.get(id))?;
-        let values = self.ask(change(&values, id, Some(&record))).await;
-        self.learn(records_in(&values.map_err(Unrecorded::Unwritten)?))
+    /// Commits a new token, a use or a revocation to the metadata. Of two concurrent uses, one
+    /// fails and must be retried.
+    pub(super) async fn commit(&self, id: &str, update: TokenRecord) -> Result<(), Unrecorded> {
+        let entries = self.ask(Job::Confirm).await.map_err(Unrecorded::NoQuorum)?;
+        let record = update.onto(self.learn(records_in(&entries)).await.get(id))?;
+        let entries = self.ask(change(&entries, id, Some(&record))).await;
+        self.learn(records_in(&entries.map_err(Unrecorded::Unwritten)?))
             .await;
         Ok(())
     }
 
-    /// As [`Ledger::commit`], by what this node knows. The metadata gets it later.
-    pub(super) async fn note(&self, id: &str, news: TokenRecord) -> Result<(), Unrecorded> {
-        let mut known = self.known.lock().await;
-        let record = news.onto(known.records.get(id))?;
-        self.store(&mut known, [(id.to_owned(), record)].into())
+    /// Checks an update against the local records only, and stores it there. [`Ledger::reconcile`]
+    /// copies it to the metadata later.
+    pub(super) async fn note/*>record_locally*/(&self, id: &str, update: TokenRecord) -> Result<(), Unrecorded> {
+        let mut local = self.known.lock().await;
+        let record = update.onto(local.records.get(id))?;
+        self.store(&mut local, [(id.to_owned(), record)].into())
             .await;
         Ok(())
     }
 
-    /// Makes this node and the metadata know the same, and deletes the records of expired tokens.
+    /// Merges the local records and the metadata in both directions, and deletes the records of
+    /// expired tokens.
     pub(super) async fn reconcile(&self) -> Result<(), String> {
         if !self.is_confirmed() {
             // The next call tries again.
             drop(self.list().await);
         }
-        let values = self.ask(Job::Read).await?;
-        let theirs = records_in(&values);
-        let ours = self.learn(theirs.clone()).await;
-        let added = ours.keys().filter(|id| !theirs.contains_key(*id));
-        for id in theirs.keys().chain(added) {
-            if ours.get(id) != theirs.get(id) {
-                self.ask(change(&values, id, ours.get(id))).await?;
+        let entries = self.ask(Job::Read).await?;
+        let committed = records_in(&entries);
+        let merged = self.learn(committed.clone()).await;
+        let added = merged.keys().filter(|id| !committed.contains_key(*id));
+        for id in committed.keys().chain(added) {
+            if merged.get(id) != committed.get(id) {
+                self.ask(change(&entries, id, merged.get(id))).await?;
             }
         }
         Ok(())
     }
 
-    async fn ask(&self, job: Job) -> Result<Values, String> {
-        let answer = timeout(QUORUM_WAIT, self.entries.ask(job)).await;
-        answer.map_err(|_| "the controller quorum doesn't answer")?
+    /// Runs a request on the metadata's security entries, with a timeout.
+    async fn ask/*>request_entries*/(&self, request: Job) -> Result<Values, String> {
+        let reply = timeout(QUORUM_WAIT, self.entries.ask(request)).await;
+        reply.map_err(|_| "the controller quorum doesn't answer")?
     }
 
-    /// Gives all that is known then.
-    async fn learn(&self, news: Records) -> Records {
-        let mut known = self.known.lock().await;
-        self.store(&mut known, news).await;
-        known.records.clone()
+    /// Merges `updates` into the local records, and returns all of them.
+    async fn learn/*>merge_records*/(&self, updates: Records) -> Records {
+        let mut local = self.known.lock().await;
+        self.store(&mut local, updates).await;
+        local.records.clone()
     }
 
-    /// A full disk must not keep a member from its key, so the records count without the file too.
-    async fn store(&self, known: &mut Known, news: Records) {
-        let before = known.records.clone();
-        for (id, record) in news {
-            known
+    /// Merges `updates`, drops expired records, and writes `tokens.json` if needed. A failed write
+    /// is only logged, because a full disk must not keep a member from its key.
+    async fn store/*>merge_and_save*/(&self, local: &mut Known, updates: Records) {
+        let before = local.records.clone();
+        for (id, record) in updates {
+            local
                 .records
                 .entry(id)
-                .and_modify(|own| own.merge(&record))
+                .and_modify(|existing| existing.merge(&record))
                 .or_insert(record);
         }
-        known
+        local
             .records
             .retain(|_, record| record.expires_ms > now().0 - KEPT_MS);
-        if known.records == before && !known.is_unsaved {
+        if local.records == before && !local.is_unsaved {
             return;
         }
         let dir = self.dir.clone();
-        let text = json(&known.records);
+        let text = json(&local.records);
         let stored = on_disk(move || dir.store_tokens(&text)).await;
-        if let (Err(why), false) = (&stored, known.is_unsaved) {
+        if let (Err(error), false) = (&stored, local.is_unsaved) {
             tracing::warn!(
-                "after a restart, this node needs the metadata to know of revoked tokens: {why}"
+                "after a restart, this node needs the metadata to know of revoked tokens: {error}"
             );
         }
-        known.is_unsaved = stored.is_err();
+        local.is_unsaved = stored.is_err();
     }
 }
 
-fn records_in(values: &Values) -> Records {
-    let each = values.iter().filter_map(|(key, value)| {
+/// Extracts the token records from the security entries, and skips malformed ones.
+fn records_in/*>parse_records*/(entries: &Values) -> Records {
+    let records = entries.iter().filter_map(|(key, value)| {
         let id = key.strip_prefix(PREFIX)?.to_owned();
         Some((id, serde_json::from_slice(value).ok()?))
     });
-    each.collect()
+    records.collect()
 }
 
-/// It fails unless the entry is still as in `values`.
-fn change(values: &Values, id: &str, record: Option<&TokenRecord>) -> Job {
+/// Builds a request that writes a token's record, or deletes it for `None`. The request fails
+/// unless the entry is still as in `entries`.
+fn change/*>compare_and_set*/(entries: &Values, id: &str, record: Option<&TokenRecord>) -> Job {
     let key = format!("{PREFIX}{id}");
     let value = record.map(|record| json(record).into_bytes());
     Job::Change(PolicyRequest::set_entry(
         &key,
-        values.get(&key).cloned(),
+        entries.get(&key).cloned(),
         value,
     ))
 }
 
-fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("numbers and text are JSON")
+fn json/*>to_json*/(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("token records always serialize to JSON")
 }

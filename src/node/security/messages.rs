@@ -1,6 +1,8 @@
-//! What is asked of a node on its port for peers, in JSON within TLS. Readers pass over fields that they don't know.
+//! The security requests that a node serves on its peer port, as JSON over TLS. Readers ignore
+//! unknown fields.
 //!
-//! A node replies within two seconds. The caller repeats a request that takes longer, so each may come twice.
+//! A node replies within two seconds. The caller repeats a request that takes longer, so any
+//! request may arrive twice.
 
 use std::collections::BTreeMap;
 
@@ -8,78 +10,92 @@ use corelog_peers::Stage;
 use corelog_tls::authority::{Anchor, KeyRing};
 use serde::{Deserialize, Serialize};
 
-/// All but `Join` need the certificate of a node or an operator. It has no `Debug`, because of the token.
+/// A request from a joining machine or from `corelog security`. All but `Join` need the certificate
+/// of a node or an operator. It has no `Debug`, because it may hold a token.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Request {
+pub(super) enum Request/*>SecurityRequest*/ {
+    /// Exchanges a join token for the authority's key or a short-lived certificate.
     Join {
         token: String,
-        /// None from a version that only takes the authority's key.
+        /// The sender. `None` from an older version, which only accepts the authority's key.
         machine: Option<Machine>,
     },
+    /// Requests the node's [`Status`].
     Status,
-    /// Its reply is the status.
+    /// Requests that the node go to at least this TLS stage. The reply is its current status.
     Advance {
         stage: Stage,
     },
-    /// Creates the ACLs of `anonymous.rs`. A new number starts a new attempt.
+    /// Creates the ACLs that allow anonymous clients everything.
     AllowAnonymous {
+        /// The id of the attempt. The same id polls for the outcome, and a new id starts again.
         attempt: u64,
     },
+    /// Manages join tokens or the authority.
     Manage(Manage),
 }
 
-/// Who shows a token.
+/// The identity of a machine that presents a join token.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
-pub(super) struct Machine {
-    /// The same in all its attempts to join.
+pub(super) struct Machine/*>JoiningMachine*/ {
+    /// A value that is the same in all attempts of this machine, so that they count as one use.
     pub(super) secret: String,
-    /// Of its data directory.
+    /// The incarnation of the machine's data directory.
     pub(super) incarnation: u64,
-    /// A short certificate is of no use to it any more.
+    /// Whether the machine needs the authority's key, and has no use for a short-lived certificate.
     pub(super) needs_key: bool,
 }
 
-/// These need an operator's certificate, and feature level 6.
+/// A request about tokens or the authority. It needs an operator's certificate, and feature level
+/// 6.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Manage {
+pub(super) enum Manage/*>OperatorRequest*/ {
+    /// Records a new token in the metadata, so that it is listed.
     RecordToken {
         token: String,
     },
+    /// Lists the tokens that have not expired.
     ListTokens,
-    /// By its id, or by the token itself.
+    /// Revokes a token, which is given by its id or in full.
     RevokeToken {
         token: String,
     },
+    /// Applies one step of replacing the authority.
     Rotate(Step),
 }
 
-/// Of replacing the authority. `new` is a fingerprint.
+/// One step of replacing the authority, as sent to a node. `new` is the fingerprint of the new
+/// authority.
 #[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Step {
-    /// Its reply is the authority that the node has added, now or before.
+pub(super) enum Step/*>RotationRequest*/ {
+    /// Trusts a new authority beside the current one. The reply is the authority that the node has
+    /// added, now or earlier.
     Add {
         pem: String,
     },
+    /// Makes the new authority the signer, and reissues the node's certificate.
     Reissue {
         new: String,
     },
+    /// Stops trusting the old authority.
     Drop {
         new: String,
     },
 }
 
-/// It has no `Debug`, because of the key.
+/// A node's reply to a [`Request`]. It has no `Debug`, because it may hold a private key.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Reply {
+pub(super) enum Reply/*>SecurityReply*/ {
+    /// An authority's private key and certificate.
     Authority {
         pem: String,
     },
@@ -88,36 +104,44 @@ pub(super) enum Reply {
         pem: String,
         trusted: Vec<String>,
     },
-    /// By their ids.
+    /// The unexpired tokens, by id.
     Tokens(BTreeMap<String, ListedToken>),
-    /// Why the caller has to ask again. Earlier versions can't read it, and ask again too.
+    /// The caller must retry, for this reason. Earlier versions can't decode this variant, and
+    /// retry too.
     Later(String),
     Status(Status),
+    /// The operation is still running. The caller repeats the request to get the outcome.
     Pending,
+    /// The operation has succeeded.
     Done,
+    /// The request is rejected, for this reason.
     Refused(String),
 }
 
+/// One row of `corelog security token list`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListedToken {
+    /// The expiry, in milliseconds since the Unix epoch.
     pub expires_ms: i64,
+    /// How many machines have used the token.
     pub uses: u16,
+    /// How many machines may use the token. `None` means any number.
     pub uses_max: Option<u16>,
     /// `valid`, `used-up` or `revoked`.
     pub state: String,
 }
 
-/// What a node says of its security.
+/// A node's report on its TLS stage, its certificates and its cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Status {
-    /// None while it is no member.
+pub struct Status/*>SecurityStatus*/ {
+    /// The node's id. `None` until it is a member.
     pub node: Option<i32>,
-    /// As it is stored.
+    /// The TLS stage that the node has stored durably.
     pub stage: Stage,
-    /// Connections to other nodes that it has made without TLS.
+    /// The number of the node's outgoing peer connections without TLS.
     pub plain_links: u32,
     pub certificate_expires_ms: i64,
-    /// None from an earlier version.
+    /// The authorities that the node trusts. `None` from an earlier version.
     pub authorities: Option<Authorities>,
     pub(super) feature_level: u16,
     pub(super) enforces_acls: bool,
@@ -127,26 +151,31 @@ pub struct Status {
 
 /// The fingerprints of the authorities that a node trusts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Authorities {
+pub struct Authorities/*>AuthorityFingerprints*/ {
+    /// The authority that signs certificates and tokens.
     pub signer: String,
+    /// The authority that was added, and doesn't sign yet.
     pub next: Option<String>,
+    /// The former signer, which is not dropped yet.
     pub previous: Option<String>,
 }
 
 impl Authorities {
-    pub fn of(keys: &KeyRing) -> Self {
-        let name = |anchor: &Anchor| anchor.fingerprint().to_string();
+    /// Returns the fingerprints of the authorities in a key ring.
+    pub fn of/*>from_keys*/(keys: &KeyRing) -> Self {
+        let fingerprint = |anchor: &Anchor| anchor.fingerprint().to_string();
         Self {
-            signer: name(keys.signer().anchor()),
-            next: keys.next().map(|next| name(next.anchor())),
-            previous: keys.previous().map(name),
+            signer: fingerprint(keys.signer().anchor()),
+            next: keys.next().map(|next| fingerprint(next.anchor())),
+            previous: keys.previous().map(fingerprint),
         }
     }
 }
 
 impl Status {
-    /// Whether other nodes may go to the stage after this one.
-    pub(super) fn confirms(&self, stage: Stage) -> bool {
+    /// Returns whether this node has completed `stage`, so that other nodes may go to the next one.
+    /// From `Dial` on, it must have no outgoing connection without TLS.
+    pub(super) fn confirms/*>has_completed*/(&self, stage: Stage) -> bool {
         self.stage >= stage && (stage < Stage::Dial || self.plain_links == 0)
     }
 }

@@ -1,19 +1,20 @@
-//! How a node gets its certificate and keeps it fresh, and the commands `corelog security …`.
+//! Obtains and renews a node's certificate, and implements the `corelog security` commands.
 //!
-//! Start reading at `start.rs`. Machines that join and the commands talk to a node on its port for peers, by the
-//! requests of `messages.rs`. `corelog-peers` has the TLS between nodes, and `corelog-tls` the authority.
+//! Start reading at `start.rs`. Joining machines and the commands send the requests of
+//! `messages.rs` to a node's peer port. `corelog-peers` has the TLS between nodes, and
+//! `corelog-tls` has the authority.
 
 mod anonymous;
-mod attendant;
+mod attendant/*>handler*/;
 mod auditor;
-mod caller;
+mod caller/*>request_sender*/;
 mod enrolment;
 mod entries;
 mod grants;
-mod keeper;
-mod ledger;
+mod keeper/*>certificate_manager*/;
+mod ledger/*>token_ledger*/;
 mod messages;
-mod rollout;
+mod rollout/*>client*/;
 mod rotation;
 mod setup;
 pub(crate) mod start;

@@ -1,8 +1,9 @@
 //! `corelog security authority`: replaces the authority in three steps, while the cluster runs.
 //!
-//! A step starts only if all members have stored the one before. So no two nodes are more than one step apart, wherever
-//! the command or a node is killed, and such nodes trust each other. A machine that joins meanwhile is a member before
-//! it gets another member's keys. So the next step sees it.
+//! A step starts only if all members have stored the previous one. So no two nodes are more than
+//! one step apart, even if the command or a node is killed, and such nodes trust each other. A
+//! machine that joins meanwhile becomes a member before it receives the keys, so the next step
+//! includes it.
 
 use std::time::Duration;
 
@@ -16,17 +17,22 @@ use crate::security::messages::{Authorities, Manage, Reply, Step};
 use crate::security::rollout::{Operator, check};
 use crate::security::setup::authority;
 
-/// The listeners for clients look at their files once per second.
-const LISTENERS_WAIT: Duration = Duration::from_secs(2);
+/// How long a step waits for the client listeners to reload. They poll their files once per second.
+const LISTENERS_WAIT/*>LISTENER_RELOAD_WAIT*/: Duration = Duration::from_secs(2);
 
+/// One of the three steps that replace the cluster's certificate authority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rotation {
+pub enum Rotation/*>RotationStep*/ {
+    /// Creates a new authority, which is trusted beside the current one.
     Add,
+    /// Makes the new authority the signer, and reissues the nodes' certificates.
     Reissue,
+    /// Stops trusting the old authority.
     Drop,
 }
 
 impl Step {
+    /// Returns the key ring after this step, or the reason why the step is invalid.
     pub(super) fn apply(&self, keys: &KeyRing) -> Result<KeyRing, String> {
         match self {
             Self::Add { pem } => keys.add(Authority::from_pem(pem.as_bytes())?),
@@ -37,24 +43,25 @@ impl Step {
 }
 
 impl Rotation {
-    /// Takes all members through this step.
+    /// Takes all members through this step, one after the other.
     ///
     /// # Errors
-    /// A member is down, or has not taken the step before. The cluster works as it is left.
-    pub async fn in_cluster(self, operator: &Operator, keys: &KeyRing) -> Result<(), Error> {
-        let reports = operator.survey().await?;
+    /// If a member is down, or has not taken the previous step. The cluster keeps working.
+    pub async fn in_cluster/*>apply_to_cluster*/(self, client: &Operator, keys: &KeyRing) -> Result<(), Error> {
+        let reports = client.survey().await?;
         check(&reports, LEVEL_OF_JOIN_TOKENS)?;
         let mut nodes = Vec::new();
         for report in reports {
-            let older = || format!("node {} runs an older version of corelog", report.node);
-            nodes.push((report.name, report.status?.authorities.ok_or_else(older)?));
+            let too_old = || format!("node {} runs an older version of corelog", report.node);
+            nodes.push((report.name, report.status?.authorities.ok_or_else(too_old)?));
         }
-        // The first node decides which authority is added: that of an interrupted command, or of the faster of two.
-        nodes.sort_by_key(|(_, has)| has.next.is_none());
-        let (names, all): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
-        let mut step = self.plan(&all, keys)?;
+        // The first node decides which authority is added. Nodes that have added one come first, so
+        // the authority of an interrupted or faster command wins.
+        nodes.sort_by_key(|(_, trusted)| trusted.next.is_none());
+        let (names, per_node): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
+        let mut step = self.plan(&per_node, keys)?;
         for name in names {
-            let reply = operator
+            let reply = client
                 .manage(&name, Manage::Rotate(step.clone()))
                 .await
                 .hint(". The cluster works as it is: run this command again to go on")?;
@@ -66,29 +73,31 @@ impl Rotation {
         Ok(())
     }
 
-    /// Changes only the files of a directory that no node runs with.
+    /// Applies this step only to the files of a security directory that no running node uses.
     ///
     /// # Errors
-    /// The step is out of turn, or what could not be written.
-    pub fn in_directory(self, dir: &Directory) -> Result<(), Error> {
+    /// If the step is out of order, or a file can't be written.
+    pub fn in_directory/*>apply_to_directory*/(self, dir: &Directory) -> Result<(), Error> {
         let _lock = dir.lock()?;
         let keys = authority(dir)?;
         let step = self.plan(&[Authorities::of(&keys)], &keys)?;
         Ok(dir.store_authority(&step.apply(&keys)?)?)
     }
 
-    fn plan(self, all: &[Authorities], keys: &KeyRing) -> Result<Step, Error> {
-        let first = |step| {
+    /// Builds the request for this step from the authorities of each node. Fails if another step
+    /// must come first.
+    fn plan/*>build_request*/(self, per_node: &[Authorities], keys: &KeyRing) -> Result<Step, Error> {
+        let requires = |step| {
             Err(Error::new(format!(
                 "nothing was changed: run `corelog security authority {step}` first"
             )))
         };
-        let added = all.iter().find_map(|has| has.next.clone());
-        let reissued = all.iter().find(|has| has.previous.is_some());
-        let reissued = reissued.map(|has| has.signer.clone());
+        let added = per_node.iter().find_map(|trusted| trusted.next.clone());
+        let reissued = per_node.iter().find(|trusted| trusted.previous.is_some());
+        let reissued = reissued.map(|trusted| trusted.signer.clone());
         let all_have = |new: &String| {
-            all.iter()
-                .all(|has| has.next.as_ref().unwrap_or(&has.signer) == new)
+            per_node.iter()
+                .all(|trusted| trusted.next.as_ref().unwrap_or(&trusted.signer) == new)
         };
         match (self, added, reissued) {
             (Self::Add, _, None) => {
@@ -100,16 +109,16 @@ impl Rotation {
                     .to_owned();
                 Ok(Step::Add { pem })
             }
-            (Self::Add, None, Some(_)) => first("drop"),
-            (Self::Add | Self::Drop, Some(_), _) => first("reissue"),
+            (Self::Add, None, Some(_)) => requires("drop"),
+            (Self::Add | Self::Drop, Some(_), _) => requires("reissue"),
             (Self::Reissue, added, reissued) => match added.or(reissued).filter(all_have) {
                 Some(new) => Ok(Step::Reissue { new }),
-                None => first("add"),
+                None => requires("add"),
             },
             (Self::Drop, None, _) => {
-                match all.first().map(|has| has.signer.clone()).filter(all_have) {
+                match per_node.first().map(|trusted| trusted.signer.clone()).filter(all_have) {
                     Some(new) => Ok(Step::Drop { new }),
-                    None => first("reissue"),
+                    None => requires("reissue"),
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! `corelog security init`, and the authority for the other commands. No node needs to run.
+//! Creates the authority for `corelog security init`, and loads it for the other commands. No node
+//! needs to run.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,14 +13,15 @@ use crate::data_dir::member::Member;
 use crate::error::Error;
 use crate::security::keeper::order;
 
-const TOOL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+/// The lifetime of the certificate that a command issues for itself.
+const TOOL_LIFETIME/*>OPERATOR_CERTIFICATE_LIFETIME*/: Duration = Duration::from_secs(24 * 3600);
 
-/// Makes an authority, a certificate for this machine, and the first administrator's password.
+/// Creates an authority, a certificate for this machine, and the first administrator's password.
 ///
 /// # Errors
-/// The directory has an authority already, or what could not be written.
-pub fn init(dir: &Directory) -> Result<(), Error> {
-    let is_new = || {
+/// If the directory already has an authority, or a file can't be written.
+pub fn init/*>init_security_dir*/(dir: &Directory) -> Result<(), Error> {
+    let check_no_authority = || {
         if dir.has_authority() {
             Err(Error::new(format!(
                 "{} has an authority already, and nothing was changed. `corelog security status` shows it. For another \
@@ -30,20 +32,23 @@ pub fn init(dir: &Directory) -> Result<(), Error> {
             Ok(())
         }
     };
-    // Before the lock, which a running node holds; and after it, because another `init` may have been faster.
-    is_new()?;
+    // Check before the lock, which a running node holds. Check again after it, because another
+    // `init` may have been faster.
+    check_no_authority()?;
     let _lock = dir.lock()?;
-    is_new()?;
+    check_no_authority()?;
     dir.create_admin()?;
     let keys = KeyRing::from(Authority::generate(now())?);
     dir.store_authority(&keys)?;
-    let order = order(&Settings::default(), Holder::Blank, None);
-    Ok(dir.store_node_key(&keys.signer().issue(&order, now())?)?)
+    let spec = order(&Settings::default(), Holder::Blank, None);
+    Ok(dir.store_node_key(&keys.signer().issue(&spec, now())?)?)
 }
 
+/// Reads the authority's keys from a security directory.
+///
 /// # Errors
-/// The directory lacks the authority's key, or it can't be read.
-pub fn authority(dir: &Directory) -> Result<KeyRing, Error> {
+/// If the key is missing or can't be read.
+pub fn authority/*>load_authority*/(dir: &Directory) -> Result<KeyRing, Error> {
     dir.authority()?.ok_or_else(|| {
         Error::new(format!(
             "{} lacks the authority's key: run this on a node of the cluster. {} Or give it with --dir DIR. \
@@ -54,34 +59,35 @@ pub fn authority(dir: &Directory) -> Result<KeyRing, Error> {
     })
 }
 
-/// The feature level that the node of these settings has noted; 0 before its first start. No version that lacks the level
-/// starts there any more. `folder` is the node's working directory.
+/// Returns the feature level stored in the node's data directory, or 0 before its first start. A
+/// version that lacks this level no longer starts there. A relative data directory is resolved
+/// against `working_dir`.
 ///
 /// # Errors
-/// Its data directory can't be read.
-pub fn stored_level(settings: &Settings, folder: &Path) -> Result<u16, Error> {
-    let data = folder.join(&settings.data);
+/// If the data directory can't be read.
+pub fn stored_level/*>stored_feature_level*/(settings: &Settings, working_dir: &Path) -> Result<u16, Error> {
+    let data = working_dir.join(&settings.data);
     let member = Member::peek(&data)
         .map_err(|error| Error::in_file(format!("member.json in {}", data.display()), error))?;
     Ok(member.map_or(0, |member| member.level))
 }
 
-/// By which a command talks to nodes. The key is never written down.
-pub(super) fn identity_of_a_tool(authority: &Authority) -> Result<Identity, Error> {
-    let order = Order {
+/// Issues the certificate with which a command authenticates to nodes. Its key is never stored.
+pub(super) fn identity_of_a_tool/*>issue_operator_identity*/(authority: &Authority) -> Result<Identity, Error> {
+    let spec = Order {
         holder: Holder::Operator,
         hosts: Vec::new(),
         lifetime: TOOL_LIFETIME,
     };
-    Ok(authority.issue(&order, now())?.identity)
+    Ok(authority.issue(&spec, now())?.identity)
 }
 
-/// For a command that asks other nodes as the stopped node of `data` would. None if that needs no TLS, or if the
-/// authority isn't found.
+/// Returns the TLS for a command that contacts peers on behalf of the stopped node in `data`.
+/// `None` if `stage` dials without TLS, or if the authority is not found.
 ///
 /// # Errors
-/// The authority can't be read.
-pub(crate) fn tls_of_a_tool(data: &Path, stage: Stage) -> Result<Option<MutualTls>, Error> {
+/// If the authority can't be read.
+pub(crate) fn tls_of_a_tool/*>operator_tls*/(data: &Path, stage: Stage) -> Result<Option<MutualTls>, Error> {
     let dir = Directory::of_variable_or(data).filter(|_| stage >= Stage::Dial);
     let Some(keys) = dir.map(|dir| dir.authority()).transpose()?.flatten() else {
         return Ok(None);

@@ -1,7 +1,9 @@
-//! Security at a node's start: the authority, then a certificate, and another one once the node knows its place.
+//! Sets up security during startup: obtains the authority, issues a certificate, and reissues it
+//! once the node is a member.
 //!
-//! A machine that joins a running cluster gets the authority only once it knows its place. Until then it has a short
-//! certificate, in memory. After a kill at any point, it shows its token again.
+//! A machine that joins a running cluster receives the authority's key only once it is a member.
+//! Until then it has a short-lived certificate, in memory. After a crash at any point, it presents
+//! its token again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,41 +33,51 @@ use crate::security::entries::Entries;
 use crate::security::keeper::{Keeper, holder, order};
 use crate::security::ledger::Ledger;
 
-/// A node may have been removed because its disk hangs. It ends all the same.
-const DELETE_MAX: Duration = Duration::from_secs(5);
+/// How long a removed node waits for the deletion of its keys. It may have been removed because its
+/// disk hangs, and must still exit.
+const DELETE_MAX/*>DELETE_KEYS_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// Of a node that has a certificate, and looks for its place.
-pub(crate) struct Starting {
+/// The security state of a node that has a certificate, and has not entered its cluster yet.
+pub(crate) struct Starting/*>JoiningSecurity*/ {
     dir: Directory,
-    standing: Standing,
+    standing/*>credentials*/: Standing,
 }
 
-enum Standing {
+/// The credentials with which a starting node contacts its cluster.
+enum Standing/*>StartupCredentials*/ {
+    /// The node has the authority's key, and already handles security requests.
     HasKey(Arc<Attendant>),
+    /// The node has only a join token and a short-lived certificate.
     Applicant(Enrolment, MutualTls),
 }
 
-/// Of a member.
-pub(crate) struct Security(Arc<Attendant>);
+/// The security state of a member, which has the authority's key and its final certificate.
+pub(crate) struct Security/*>MemberSecurity*/(Arc<Attendant>);
 
-/// What core 0 does for the attendant.
-pub(crate) struct SecurityTasks(AnonymousAcls, Entries);
+/// The workers that core 0 runs to give the security handler access to the metadata.
+pub(crate) struct SecurityTasks {
+    anonymous_acls: AnonymousAcls,
+    entries: Entries,
+}
 
-/// How a node comes by the authority.
-pub(crate) enum Source {
+/// The way in which a starting node obtains the authority's key.
+pub(crate) enum Source/*>AuthoritySource*/ {
+    /// The key is in the security directory.
     Stored(KeyRing),
+    /// The key must be requested from the cluster with this join token.
     Token(Token),
 }
 
-/// Only reads.
+/// Returns the stored authority, or else the configured join token. It writes nothing.
 ///
 /// # Errors
-/// The directory can't be read, or neither it nor a token gives the authority.
-pub(crate) fn source(settings: &Settings, dir: &Directory) -> Result<Source, Error> {
+/// If the directory can't be read, if there is neither a key nor a token, or if they belong to
+/// different authorities.
+pub(crate) fn source/*>find_authority_source*/(settings: &Settings, dir: &Directory) -> Result<Source, Error> {
     let shown = dir.path().display();
     let token = settings.security.token();
     match dir.authority()? {
-        // The token has done its work. It may have expired since, and its file may be gone.
+        // The token is no longer needed. It may have expired, and its file may be gone.
         Some(keys) => match token {
             Ok(Some(token)) if !keys.knows(token.authority()) => Err(Error::new(format!(
                 "the token is for another authority than the one in {shown}: leave out the token, or name an \
@@ -82,18 +94,20 @@ pub(crate) fn source(settings: &Settings, dir: &Directory) -> Result<Source, Err
     }
 }
 
-/// None if this node has no certificate. A node with a token waits here until another one answers.
+/// Obtains a certificate, and stores the TLS for peers in `settings`. Returns `None` if the node
+/// has no security directory. A node with a token waits here until another node responds.
 ///
 /// # Errors
-/// The token is refused, or what could not be read or written.
+/// If the token is rejected, or a file can't be read or written.
 pub(crate) async fn start(
     rt: &Runtime,
     settings: &mut Settings,
-    past: &mut DirState,
+    dir_state: &mut DirState,
 ) -> Result<Option<Starting>, Error> {
     let Some(dir) = settings.security_dir() else {
-        // An earlier start with a certificate has come to no cluster, so nobody counts on its stage.
-        if let DirState::Blank(member) = past {
+        // An earlier start with a certificate never joined a cluster, so no peer relies on its
+        // stage.
+        if let DirState::Blank(member) = dir_state {
             member.tls = Stage::Off;
         }
         settings.start_security(None);
@@ -101,29 +115,30 @@ pub(crate) async fn start(
     };
     let stage = settings.stage_at_start();
     let source = source(settings, &dir)?;
-    // Only the end of the process gives the lock back, because a write may still hang on another thread.
+    // Only the exit of the process releases the lock, because a write may still hang on another
+    // thread.
     std::mem::forget(dir.lock()?);
-    let (member, holder) = match past {
+    let (member, holder) = match dir_state {
         DirState::Blank(member) => (member, Holder::Blank),
         DirState::Member(_, member) => {
             let holder = holder(member);
             (member, holder)
         }
     };
-    let order = order(settings, holder, None);
-    let standing = match source {
-        Source::Stored(keys) => Standing::HasKey(attend(settings, &dir, keys, order, None).await?),
+    let spec = order(settings, holder, None);
+    let credentials = match source {
+        Source::Stored(keys) => Standing::HasKey(attend(settings, &dir, keys, spec, None).await?),
         Source::Token(token) => {
-            let at = dir.clone();
+            let security_dir = dir.clone();
             let enrolment = Enrolment {
                 token,
-                secret: on_disk(move || at.join_secret()).await?,
+                secret: on_disk(move || security_dir.join_secret()).await?,
                 incarnation: member.incarnation,
                 names: others(settings, member),
             };
             match enrolment.apply().await? {
                 Granted::Key(keys) => {
-                    Standing::HasKey(attend(settings, &dir, keys, order, None).await?)
+                    Standing::HasKey(attend(settings, &dir, keys, spec, None).await?)
                 }
                 Granted::Certificate(identity, trusted) => {
                     let tls = MutualTls::new(&trusted[0], &identity, stage);
@@ -137,40 +152,40 @@ pub(crate) async fn start(
         member.tls = stage;
         member.save(rt, &settings.data).await?;
     }
-    let tls = match &standing {
-        Standing::HasKey(attendant) => attendant.tls(),
+    let tls = match &credentials {
+        Standing::HasKey(handler) => handler.tls(),
         Standing::Applicant(_, tls) => tls.clone(),
     };
     settings.start_security(Some((dir.clone(), tls)));
-    Ok(Some(Starting { dir, standing }))
+    Ok(Some(Starting { dir, standing: credentials }))
 }
 
-/// Stores the authority and a certificate, and answers requests from then on.
-async fn attend(
+/// Stores the authority and a certificate, and starts to handle security requests.
+async fn attend/*>start_handler*/(
     settings: &Settings,
     dir: &Directory,
     keys: KeyRing,
-    order: Order,
-    earlier: Option<MutualTls>,
+    spec: Order,
+    applicant_tls: Option<MutualTls>,
 ) -> Result<Arc<Attendant>, Error> {
     let dir = dir.clone();
     let stage = settings.stage_at_start();
     let open = move || {
         (
-            Keeper::open(dir.clone(), keys, order, stage, earlier),
+            Keeper::open(dir.clone(), keys, spec, stage, applicant_tls),
             Ledger::open(dir),
         )
     };
-    let (keeper, ledger) = on_disk(open).await;
+    let (manager, ledger) = on_disk(open).await;
     Ok(Attendant::start(
-        keeper?,
+        manager?,
         ledger?,
         Auditor::new(settings.clone()),
     ))
 }
 
-/// The nodes that may take the token.
-fn others(settings: &Settings, member: &Member) -> Vec<String> {
+/// Returns the other nodes that may accept the token: those in `--join`, and the stored members.
+fn others/*>join_candidates*/(settings: &Settings, member: &Member) -> Vec<String> {
     let join = settings.join.iter().map(ToString::to_string);
     let mut names: Vec<String> = join
         .chain(member.all().map(|peer| peer.name.clone()))
@@ -182,27 +197,28 @@ fn others(settings: &Settings, member: &Member) -> Vec<String> {
 }
 
 impl Starting {
-    /// Renews an applicant's certificate. It only ends if the token is refused.
-    pub(crate) async fn until_refused<O>(&self) -> Result<O, Error> {
+    /// Keeps renewing an applicant's certificate. Returns only if the token is rejected.
+    pub(crate) async fn until_refused/*>renew_until_refused*/<O>(&self) -> Result<O, Error> {
         match &self.standing {
             Standing::Applicant(enrolment, tls) => Err(enrolment.renew(tls).await),
             Standing::HasKey(_) => std::future::pending().await,
         }
     }
 
-    /// The node is a member now, and knows its names. No core runs yet.
+    /// Issues the certificate that names the node as a member, and stores its addresses for local
+    /// commands. An applicant first fetches the authority's key. Call it before the cores run.
     ///
     /// # Errors
-    /// The token is refused, or the certificate could not be written.
-    pub(crate) async fn certify(
+    /// If the token is rejected, or the certificate can't be written.
+    pub(crate) async fn certify/*>into_member*/(
         self,
         settings: &Settings,
         member: &Member,
-        own: Option<&PeerAddress>,
+        peer_address: Option<&PeerAddress>,
     ) -> Result<Security, Error> {
-        let order = order(settings, holder(member), own);
-        let attendant = match self.standing {
-            Standing::HasKey(attendant) => attendant.reorder(order).await.map(|()| attendant)?,
+        let spec = order(settings, holder(member), peer_address);
+        let handler = match self.standing {
+            Standing::HasKey(handler) => handler.reorder(spec).await.map(|()| handler)?,
             Standing::Applicant(enrolment, tls) => {
                 let enrolment = Enrolment {
                     incarnation: member.incarnation,
@@ -210,7 +226,7 @@ impl Starting {
                     ..enrolment
                 };
                 let keys = enrolment.fetch_key().await?;
-                attend(settings, &self.dir, keys, order, Some(tls)).await?
+                attend(settings, &self.dir, keys, spec, Some(tls)).await?
             }
         };
         let first = settings.listeners()?.into_iter().next();
@@ -218,28 +234,31 @@ impl Starting {
         let address = NodeAddress {
             has_tls: first.as_ref().is_some_and(|first| has_tls(&first.name)),
             kafka: first.map(|first| HostPort::of(first.host, first.port).to_string()),
-            peers: own.map(|own| own.name.to_string()),
+            peers: peer_address.map(|peer_address| peer_address.name.to_string()),
         };
         let dir = self.dir.clone();
-        if let Err(why) = on_disk(move || dir.store_address(&address)).await {
+        if let Err(error) = on_disk(move || dir.store_address(&address)).await {
             tracing::warn!(
-                "commands on this machine have to be told where this node listens: {why}"
+                "cannot store this node's address, so commands on this machine need it as a flag: {error}"
             );
         }
-        Ok(Security(attendant))
+        Ok(Security(handler))
     }
 }
 
 impl Security {
-    /// From now on, the commands are told of the cluster. Core 0 is to run what this gives.
-    pub(crate) fn enter(
+    /// Gives the security handler its view of the cluster, and returns the tasks that core 0 must
+    /// run.
+    pub(crate) fn enter/*>attach_cluster*/(
         &self,
-        (identity, member): (Identity, &Member),
-        (member_list, directories): (&watch::Receiver<MemberList>, &Directories),
-        door: &corelog_front::Options,
+        identity: Identity,
+        member: &Member,
+        member_list: &watch::Receiver<MemberList>,
+        directories: &Directories,
+        listener_options: &corelog_front::Options,
     ) -> SecurityTasks {
         let anonymous = AnonymousAcls::new();
-        // A node that has just joined has not stored the cluster's level yet.
+        // A node that has just joined has not stored the cluster's feature level yet.
         let has_joined = member.replaces || !member.learners.is_empty();
         let is_behind = has_joined || member.level >= LEVEL_OF_JOIN_TOKENS;
         let cluster = Cluster {
@@ -248,38 +267,43 @@ impl Security {
             behind_since: is_behind.then(Instant::now),
             member_list: member_list.clone(),
             directories: directories.clone(),
-            access: door.access.clone(),
+            access: listener_options.access.clone(),
             anonymous: anonymous.clone(),
         };
-        SecurityTasks(anonymous, self.0.enter(cluster))
+        SecurityTasks {
+            anonymous_acls: anonymous,
+            entries: self.0.enter(cluster),
+        }
     }
 }
 
 impl SecurityTasks {
-    pub(crate) fn run_on_core(&self, broker: &Broker) {
-        self.0.run_on_core(broker);
-        self.1.run_on_core(broker);
+    /// Spawns the workers. Core 0 calls it once it has the metadata.
+    pub(crate) fn run_on_core/*>spawn*/(&self, broker: &Broker) {
+        self.anonymous_acls.run_on_core(broker);
+        self.entries.run_on_core(broker);
     }
 }
 
-/// A node that was removed deletes its keys. So its machine can't come back without a token, and holds nothing that
-/// opens the cluster.
-pub(crate) async fn leave(settings: &Settings) {
+/// Deletes the keys of a node that was removed. Its machine then has no access to the cluster, and
+/// needs a token to join again.
+pub(crate) async fn leave/*>delete_keys_after_removal*/(settings: &Settings) {
     let settings = settings.clone();
     let deleting = on_disk(move || match settings.security_dir() {
         Some(dir) if is_of(&dir, &settings.data) => dir.delete_keys(),
         _ => Ok(()),
     });
     let deleted = timeout(DELETE_MAX, deleting).await;
-    if let Err(why) = deleted.unwrap_or_else(|_| Err("the disk hangs".into())) {
+    if let Err(error) = deleted.unwrap_or_else(|_| Err("the disk hangs".into())) {
         tracing::warn!(
-            "delete authority.key and node.pem in this node's security directory: {why}"
+            "delete authority.key and node.pem in this node's security directory: {error}"
         );
     }
 }
 
-/// The directory may serve a new node by now, and somebody has started the old data directory by mistake.
-fn is_of(dir: &Directory, data: &Path) -> bool {
+/// Returns whether the certificate in `dir` names the node of the data directory `data`. A new node
+/// may use `dir` by now, while the old data directory was started by mistake.
+fn is_of/*>belongs_to_data_dir*/(dir: &Directory, data: &Path) -> bool {
     let (Some(key), Ok(Some(member))) = (dir.node_key(), Member::peek(data)) else {
         return false;
     };
