@@ -25,7 +25,7 @@ fn check_refuses_what_serve_refuses() {
             &["--listen-http", "192.0.2.1:9644", "--insecure"],
             "not an address of this machine",
         ),
-        (&["--data", &file], "is not a folder"),
+        (&["--data", &file], "is not a directory"),
         (&["--data", &kafkas], "Apache Kafka's own data"),
         (&["--join", join], "--listen-peers"),
     ];
