@@ -3,11 +3,6 @@
 /// (rule, path, reason)
 const EXEMPT: &[(&str, &str, &str)] = &[
     (
-        "files are short",
-        "src/cluster/config/broker.rs",
-        "a flat table",
-    ),
-    (
         "no unsafe code but in marked files",
         "tests/fuzz/allocator.rs",
         "a counting allocator: what a decoder allocates is the test",

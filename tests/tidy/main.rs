@@ -2,6 +2,7 @@
 //! it. What is exempt is listed in `exempt.rs`, with its reason.
 
 mod exempt;
+mod identifiers;
 mod manifest;
 mod modules;
 mod rustdoc;

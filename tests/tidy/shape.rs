@@ -1,25 +1,54 @@
 //! Sizes and places: what a file may be like.
 
+use std::collections::BTreeSet;
+
 use crate::source::{self, Source, has_word};
 use crate::{Finding, check, code_with};
 
-const FILE_LINES: usize = 500;
-const FILE_LINES_MAX: usize = 1000;
+const COMMENT_COLUMNS_MAX: usize = 100;
+/// The most lines of a function, not counting comments.
 const FUNCTION_LINES_MAX: usize = 70;
+/// The most files with methods of `Log`. The parts of that crate have types of their own.
+const LOG_IMPL_FILES_MAX: usize = 10;
 
 #[test]
-fn files_are_short() {
+fn comments_wrap_at_100_columns() {
     let mut findings = Vec::new();
     for source in source::rust() {
-        let lines = source.text.lines().count();
-        let reason = source.text.contains("// Over 500 lines because");
-        if lines > FILE_LINES_MAX || lines > FILE_LINES && !reason {
-            let what =
-                format!("{lines} lines: split it, or say `// Over 500 lines because` (up to 1000)");
-            findings.push(Finding::new(&source.path, 0, what));
+        for ((number, code), line) in source.lines().zip(source.text.lines()) {
+            // In `code`, a comment is blank.
+            let code_columns = code.trim_end().chars().count();
+            let rest: String = line.chars().skip(code_columns).collect();
+            let columns = line.chars().count();
+            if rest.trim_start().starts_with("//") && columns > COMMENT_COLUMNS_MAX {
+                findings.push(Finding::new(
+                    &source.path,
+                    number,
+                    format!("{columns} columns"),
+                ));
+            }
         }
     }
-    check("files are short", findings);
+    check("comments wrap at 100 columns", findings);
+}
+
+#[test]
+fn the_parts_of_the_log_own_their_state() {
+    let mut sources = source::rust();
+    sources.retain(|source| source.room() == Some("log"));
+    let log_impls = code_with(
+        &sources,
+        &["impl Log {"],
+        "give this part a type of its own",
+    );
+    let files: BTreeSet<&str> = log_impls.iter().map(|finding| &*finding.path).collect();
+    assert!(
+        (1..=LOG_IMPL_FILES_MAX).contains(&files.len()),
+        "`impl Log` stands in {files:?}"
+    );
+    sources.retain(|source| !source.path.starts_with("src/log/state/"));
+    let findings = code_with(&sources, &["impl Core {"], "its methods belong in state/");
+    check("the parts of the log own their state", findings);
 }
 
 #[test]
@@ -39,6 +68,7 @@ fn functions_fit_on_a_screen() {
 /// brace at the indentation of its first line.
 fn functions(source: &Source) -> Vec<(usize, usize)> {
     let lines: Vec<(usize, &str)> = source.lines().collect();
+    let text: Vec<&str> = source.text.lines().collect();
     let mut found = Vec::new();
     for (at, (number, line)) in lines.iter().enumerate() {
         // `fn(` is the type of a pointer.
@@ -59,7 +89,10 @@ fn functions(source: &Source) -> Vec<(usize, usize)> {
             .iter()
             .find(|(_, line)| line.trim_end() == close);
         if let Some((end, _)) = end {
-            found.push((*number, end - number + 1));
+            let code = text[at..*end]
+                .iter()
+                .filter(|line| !line.trim_start().starts_with("//"));
+            found.push((*number, code.count()));
         }
     }
     found
@@ -69,7 +102,7 @@ fn functions(source: &Source) -> Vec<(usize, usize)> {
 fn a_function_is_measured_to_its_own_brace() {
     let text = "trait A {\n    fn declared<F>(\n        f: F,\n    ) -> bool\n    where\n        \
                 F: Fn();\n\n    fn short() {}\n\n    fn given(&self)\n    where\n        \
-                Self: Sized,\n    {\n        body();\n    }\n}\n";
+                Self: Sized,\n    {\n        // Why.\n        body();\n    }\n}\n";
     let source = Source::new("src/a.rs".into(), text.into());
     assert_eq!(functions(&source), [(10, 6)]);
 }

@@ -1,5 +1,4 @@
 //! Tests the rules of appends, commits and leader changes, with one test per rule.
-// Over 500 lines because each rule has its test here.
 
 use std::time::Duration;
 

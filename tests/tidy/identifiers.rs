@@ -1,0 +1,97 @@
+//! Identifiers use the words of Kafka, Raft and tokio, and no private metaphors.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use crate::source::{self, Source};
+use crate::{Finding, check};
+
+/// Words that no identifier contains, each group with the words to use instead.
+const RETIRED_WORDS: &[(&str, &str)] = &[
+    ("ask asks asked asker", "request, send"),
+    ("say says said", "message, output, format"),
+    ("tell tells told", "notify, report"),
+    ("hear hears heard", "receive"),
+    ("door doors knock", "listener, connect"),
+    ("desk errand errands attendant", "handler, task, worker"),
+    ("bulletin testimony", "report"),
+    ("roads", "routes"),
+    ("wish wishes", "target, desired"),
+    ("rights", "authorizer, permissions"),
+    ("roster", "configuration"),
+    ("anew", "rebuild, restart"),
+    ("forgetful", "lost state"),
+    ("damaged mend mended", "corrupt, repair"),
+    ("founded founder", "form, bootstrap"),
+];
+
+/// Identifiers that don't say what they name. These words may be a part of a longer name.
+const RETIRED_NAMES: &[&str] = &[
+    "Board", "Lane", "Lanes", "Me", "Place", "Places", "Question", "Standing", "fx", "here", "me",
+    "there", "those", "upto",
+];
+
+#[test]
+fn no_retired_identifiers() {
+    let mut sources = source::rust();
+    sources.retain(|source| !(source.path.starts_with("tests/") && source.is_test()));
+    let findings = sources.iter().flat_map(retired_identifiers).collect();
+    check("identifiers use the field's words", findings);
+}
+
+fn retired_identifiers(source: &Source) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut is_test_name = false;
+    for (number, line) in source.lines() {
+        // The name of a test is a sentence.
+        if !is_test_name {
+            for identifier in line.split(|c: char| !c.is_alphanumeric() && c != '_') {
+                if let Some(replacement) = replacement_for(identifier) {
+                    let message = format!("`{identifier}`: use {replacement}");
+                    findings.push(Finding::new(&source.path, number, message));
+                }
+            }
+        }
+        is_test_name = line.contains("#[test]") || line.contains("#[tokio::test");
+    }
+    findings
+}
+
+/// Returns what to write in place of a retired identifier, or `None` if it is allowed.
+fn replacement_for(identifier: &str) -> Option<&'static str> {
+    static REPLACEMENTS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
+        let groups = RETIRED_WORDS.iter();
+        groups
+            .flat_map(|(words, replacement)| words.split(' ').map(|word| (word, *replacement)))
+            .collect()
+    });
+    if RETIRED_NAMES.contains(&identifier) {
+        return Some("a name that says what it is, and of what");
+    }
+    snake_case(identifier)
+        .split_terminator('_')
+        .find_map(|word| REPLACEMENTS.get(word).copied())
+}
+
+fn snake_case(identifier: &str) -> String {
+    let mut converted = String::new();
+    let mut follows_lowercase = false;
+    for character in identifier.chars() {
+        if follows_lowercase && character.is_ascii_uppercase() {
+            converted.push('_');
+        }
+        follows_lowercase = character.is_ascii_lowercase();
+        converted.push(character.to_ascii_lowercase());
+    }
+    converted
+}
+
+#[test]
+fn a_retired_word_is_found_in_each_spelling_and_only_as_a_whole_word() {
+    for identifier in ["said", "last_heard", "KafkaDoor", "ASK_EVERY", "Place"] {
+        assert!(replacement_for(identifier).is_some(), "{identifier}");
+    }
+    for identifier in ["task", "heartbeat", "TASKS_MAX", "InPlace", "Placement", ""] {
+        assert_eq!(replacement_for(identifier), None, "{identifier}");
+    }
+}
