@@ -1,6 +1,7 @@
-//! Keeps a writer for each partition that goes back, and reports to corelog's leaders.
+//! Runs a writer for each partition that is mirrored back to Kafka, and reports to corelog's
+//! leaders.
 //!
-//! The loops run side by side, so a broker that hangs holds up no report to another.
+//! The loops run concurrently, so a broker that hangs delays no report to another.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,18 +23,23 @@ use super::writer::{Turns, Writer};
 use crate::record::partitions_of;
 use crate::{Error, Sides};
 
-/// The answers to reports also say which partitions have new records.
-const REPORT_EVERY: Duration = Duration::from_millis(500);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval of reports to corelog's leaders. Their responses also show which partitions have
+/// new records.
+const REPORT_EVERY/*>REPORT_INTERVAL*/: Duration = Duration::from_millis(500);
+/// The interval at which leaders and missing promotion offsets are requested.
+const LOOK_EVERY/*>REFRESH_INTERVAL*/: Duration = Duration::from_secs(1);
+/// The maximum number of partitions in one report request.
 const REPORT_PARTS_MAX: usize = 1000;
 
-type Partitions = Vec<Arc<Partition>>;
+/// The shared state of each partition that is mirrored back to Kafka.
+type Partitions/*>ReversePartitions*/ = Vec<Arc<Partition>>;
 
-/// Keeps a Kafka source up to date with the `reverse` topics. It runs until it is dropped.
+/// Keeps a Kafka source up to date with the `reverse` topics, until the future is dropped. It does
+/// nothing for a corelog source. `holder` is the id under which this process claims partitions.
 ///
 /// # Errors
-/// None is fatal: a partition's trouble goes into its report.
-pub async fn follow(
+/// It never fails: a partition's problems go into its report.
+pub async fn follow/*>mirror_to_kafka*/(
     sides: Sides,
     topics: watch::Receiver<Arc<Vec<MirroredTopic>>>,
     holder: u64,
@@ -41,10 +47,10 @@ pub async fn follow(
     if sides.source_has_roles {
         return pending().await;
     }
-    let (publish, partitions) = watch::channel(Partitions::new());
+    let (partitions_sender, partitions) = watch::channel(Partitions::new());
     let never = tokio::select! {
         biased;
-        never = keep_writers(&sides, topics, publish) => never,
+        never = keep_writers(&sides, topics, partitions_sender) => never,
         never = find_leaders(&sides.source, &partitions) => never,
         never = find_leaders(&sides.destination, &partitions) => never,
         never = find_promotion_offsets(&sides.destination, &partitions) => never,
@@ -53,49 +59,51 @@ pub async fn follow(
     match never {}
 }
 
-/// Where the partition's own records start. None until its log has followed the target.
-pub(super) fn promotion_offset(standing: &MirrorStanding, topic: &MirroredTopic) -> Option<Offset> {
-    let has_followed =
-        (standing.generation, standing.role) == (topic.target.generation, topic.target.role);
+/// Returns the offset at which the records written since the promotion start. Returns `None` until
+/// the partition has committed its topic's target role.
+pub(super) fn promotion_offset(status: &MirrorStanding, topic: &MirroredTopic) -> Option<Offset> {
+    let has_target_role =
+        (status.generation, status.role) == (topic.target.generation, topic.target.role);
     // A partition that was added after the promotion has never been a mirror.
-    has_followed.then_some(standing.promotion_offset.unwrap_or(Offset(0)))
+    has_target_role.then_some(status.promotion_offset.unwrap_or(Offset(0)))
 }
 
-async fn keep_writers(
+/// Starts and aborts writers as the reversed topics change, and publishes their partitions.
+async fn keep_writers/*>supervise_writers*/(
     sides: &Sides,
     topics: watch::Receiver<Arc<Vec<MirroredTopic>>>,
-    publish: watch::Sender<Partitions>,
+    partitions_sender: watch::Sender<Partitions>,
 ) -> Infallible {
-    let turns = Arc::new(Turns::new(sides.clone()));
+    let pool = Arc::new(Turns::new(sides.clone()));
     let mut tasks = JoinSet::new();
     let mut writers: BTreeMap<TopicPartition, (Arc<Partition>, AbortHandle)> = BTreeMap::new();
     loop {
         let current = Arc::clone(&topics.borrow());
-        let mut left = std::mem::take(&mut writers);
+        let mut previous = std::mem::take(&mut writers);
         for topic in current
             .iter()
             .filter(|topic| topic.target.reverse && topic.target.role != Role::Mirror)
         {
             let topic = Arc::new(topic.clone());
-            for at in partitions_of(&topic) {
-                let goes_on = left.get(&at).is_some_and(|(partition, _)| {
+            for topic_partition in partitions_of(&topic) {
+                let can_continue = previous.get(&topic_partition).is_some_and(|(partition, _)| {
                     // After two changes of the role, the topic may have been a mirror in between.
                     let before = partition.topic();
                     before.id == topic.id
                         && before.target.generation.abs_diff(topic.target.generation) < 2
                 });
-                let kept = if goes_on { left.remove(&at) } else { None };
+                let kept = if can_continue { previous.remove(&topic_partition) } else { None };
                 let (partition, task) = kept.unwrap_or_else(|| {
-                    let partition = Arc::new(Partition::new(at.clone(), Arc::clone(&topic)));
-                    let writer = Writer::new(Arc::clone(&turns), Arc::clone(&partition));
+                    let partition = Arc::new(Partition::new(topic_partition.clone(), Arc::clone(&topic)));
+                    let writer = Writer::new(Arc::clone(&pool), Arc::clone(&partition));
                     (partition, tasks.spawn(writer.run()))
                 });
                 partition.set_topic(Arc::clone(&topic));
-                writers.insert(at, (partition, task));
+                writers.insert(topic_partition, (partition, task));
             }
         }
-        left.into_values().for_each(|(_, task)| task.abort());
-        publish.send_replace(
+        previous.into_values().for_each(|(_, task)| task.abort());
+        partitions_sender.send_replace(
             writers
                 .values()
                 .map(|(partition, _)| Arc::clone(partition))
@@ -106,7 +114,8 @@ async fn keep_writers(
     }
 }
 
-async fn find_leaders(client: &Client, partitions: &watch::Receiver<Partitions>) -> Infallible {
+/// Periodically refreshes the client's cached metadata for the partitions' topics.
+async fn find_leaders/*>refresh_leaders*/(client: &Client, partitions: &watch::Receiver<Partitions>) -> Infallible {
     loop {
         let current = partitions.borrow().clone();
         let mut names: Vec<&str> = current
@@ -123,23 +132,24 @@ async fn find_leaders(client: &Client, partitions: &watch::Receiver<Partitions>)
     }
 }
 
-async fn find_promotion_offsets(
+/// Periodically requests the promotion offsets that are not known yet.
+async fn find_promotion_offsets/*>load_promotion_offsets*/(
     corelog: &Client,
     partitions: &watch::Receiver<Partitions>,
 ) -> Infallible {
     loop {
-        let mut lacking = partitions.borrow().clone();
-        lacking.retain(|partition| {
+        let mut unresolved = partitions.borrow().clone();
+        unresolved.retain(|partition| {
             partition.lacks_promotion_offset() && corelog.known_leader(&partition.at).is_ok()
         });
-        let asked: Vec<_> = lacking
+        let requested: Vec<_> = unresolved
             .iter()
             .map(|partition| partition.at.clone())
             .collect();
-        let standings = corelog.mirror_standings(&asked).await;
-        for partition in lacking {
-            if let Some(Ok(standing)) = standings.get(&partition.at)
-                && let Some(offset) = promotion_offset(standing, &partition.topic())
+        let statuses = corelog.mirror_standings(&requested).await;
+        for partition in unresolved {
+            if let Some(Ok(status)) = statuses.get(&partition.at)
+                && let Some(offset) = promotion_offset(status, &partition.topic())
             {
                 partition.set_promotion_offset(offset);
             }
@@ -148,26 +158,27 @@ async fn find_promotion_offsets(
     }
 }
 
-async fn keep_reporting(
+/// Periodically reports on each partition to its corelog leader, which renews the write leases.
+async fn keep_reporting/*>report_periodically*/(
     corelog: &Client,
     partitions: &watch::Receiver<Partitions>,
     holder: u64,
 ) -> Infallible {
     let mut tasks = JoinSet::new();
-    // By address. A connection is locked while a report is under way.
+    // The connections by address. Each is locked while a report is in flight.
     let mut connections: BTreeMap<String, Arc<tokio::sync::Mutex<Option<Connection>>>> =
         BTreeMap::new();
     loop {
-        let mut led: BTreeMap<String, Partitions> = BTreeMap::new();
+        let mut by_leader: BTreeMap<String, Partitions> = BTreeMap::new();
         for partition in partitions.borrow().iter() {
             if let Ok(leader) = corelog.known_leader(&partition.at) {
-                led.entry(leader.address())
+                by_leader.entry(leader.address())
                     .or_default()
                     .push(Arc::clone(partition));
             }
         }
-        connections.retain(|address, _| led.contains_key(address));
-        for (address, partitions) in led {
+        connections.retain(|address, _| by_leader.contains_key(address));
+        for (address, partitions) in by_leader {
             let Ok(mut slot) =
                 Arc::clone(connections.entry(address.clone()).or_default()).try_lock_owned()
             else {
@@ -175,8 +186,8 @@ async fn keep_reporting(
             };
             let corelog = corelog.clone();
             tasks.spawn(async move {
-                let open = slot.take();
-                match reopened(&corelog, open, &address).await {
+                let cached = slot.take();
+                match reopened(&corelog, cached, &address).await {
                     Ok(leader) => *slot = report(leader, &partitions, holder).await,
                     Err(error) => tracing::debug!("report the way back: {error}"),
                 }
@@ -187,34 +198,35 @@ async fn keep_reporting(
     }
 }
 
-/// Returns the connection unless it has failed.
-async fn report(
+/// Sends the partitions' reports to their leader, and passes each its outcome. Returns the
+/// connection unless it has failed.
+async fn report/*>send_reports*/(
     leader: Connection,
     partitions: &[Arc<Partition>],
     holder: u64,
 ) -> Option<Connection> {
     for chunk in partitions.chunks(REPORT_PARTS_MAX) {
         let parts: Vec<_> = chunk.iter().map(|partition| partition.report()).collect();
-        let sent = Instant::now();
-        let answer = timeout(LEASE, leader.mirror_append(holder, &parts)).await;
-        let Ok(Ok(outcomes)) = answer else {
-            tracing::debug!("report the way back: {answer:?}");
+        let sent_at = Instant::now();
+        let response = timeout(LEASE, leader.mirror_append(holder, &parts)).await;
+        let Ok(Ok(outcomes)) = response else {
+            tracing::debug!("report the way back: {response:?}");
             partitions
                 .iter()
-                .for_each(|partition| partition.hear(sent, None));
+                .for_each(|partition| partition.hear(sent_at, None));
             return None;
         };
         for (partition, outcome) in chunk.iter().zip(outcomes) {
-            partition.hear(sent, outcome.ok());
+            partition.hear(sent_at, outcome.ok());
         }
     }
     Some(leader)
 }
 
-/// Frees the tasks that have ended, and passes a panic on.
-fn reap(tasks: &mut JoinSet<()>) {
-    while let Some(ended) = tasks.try_join_next() {
-        if let Err(error) = ended
+/// Removes the tasks that have finished, and propagates any panic.
+fn reap/*>reap_finished*/(tasks: &mut JoinSet<()>) {
+    while let Some(result) = tasks.try_join_next() {
+        if let Err(error) = result
             && error.is_panic()
         {
             resume_unwind(error.into_panic());

@@ -1,4 +1,4 @@
-//! What a consumer sees at each offset of a log, and the comparison of two logs by that.
+//! Compares two logs by the record that a consumer sees at each offset.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,35 +10,38 @@ use corelog_record::{
     Aborted, BatchHeader, Error, ProducerState, Record, batches, records, verify,
 };
 
+/// The limit on the decompressed size of one batch.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
-/// The answer to a fetch.
-pub(super) struct Fetched {
+/// The batches of a fetch response, with the range of offsets that the caller needs.
+pub(super) struct Fetched/*>FetchedRange*/ {
     pub batches: Bytes,
+    /// The first offset and the producer of each aborted transaction.
     pub aborted: Vec<(Offset, ProducerId)>,
-    /// The batches may reach beyond these offsets on both sides.
-    pub wanted: Range<Offset>,
+    /// The offsets to process. The batches may extend beyond them on both sides.
+    pub wanted/*>offsets*/: Range<Offset>,
 }
 
 impl Fetched {
-    /// Visits each wanted offset that compaction has left: with its record, or with None for a marker or an aborted
-    /// record. Returns the offset of the next fetch.
-    pub(super) fn walk(
+    /// Calls `visit` for each offset in the range that compaction has left: with its record, or
+    /// with `None` for a marker or an aborted record. Returns the offset of the next fetch.
+    pub(super) fn walk/*>for_each_offset*/(
         &self,
         mut visit: impl FnMut(&BatchHeader, Offset, Option<&Record<'_>>) -> Result<(), Error>,
     ) -> Result<Offset, Error> {
         let mut aborted = Aborted::new(self.aborted.clone());
-        let mut next = self.wanted.start;
+        let mut next_offset = self.wanted.start;
         for batch in batches(&self.batches) {
             let (header, batch) = batch?;
             verify(batch)?;
-            next = next.max(header.next_offset().min(self.wanted.end));
+            next_offset = next_offset.max(header.next_offset().min(self.wanted.end));
             if header.record_count == 0 {
                 continue;
             }
             let is_control = header.attributes.is_control();
             for record in &records(batch, DECOMPRESSED_BYTES_MAX)? {
                 let record = record?;
+                // Markers go through `hides` too, because they end the aborted transactions.
                 let is_hidden =
                     aborted.hides(&header, record.key.filter(|_| is_control)) || is_control;
                 if self.wanted.contains(&record.offset) {
@@ -46,33 +49,38 @@ impl Fetched {
                 }
             }
         }
-        Ok(next)
+        Ok(next_offset)
     }
 }
 
-/// Some offsets of one log.
+/// The digests of the records in a range of one log, for comparing it with another log.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct History/*>LogDigest*/ {
+    /// The digest at each offset, or `None` for a marker or an aborted record.
     digests: BTreeMap<Offset, Option<Digest>>,
+    /// The producer of the batch with the last added offset.
     pub last_producer: Option<ProducerState>,
 }
 
-/// An offset that retention or compaction has taken from either log counts neither way.
+/// The result of comparing two logs. Offsets that retention or compaction has removed from either
+/// log are ignored.
 #[derive(Default, PartialEq, Eq, Debug)]
-pub(super) struct Comparison {
+pub(super) struct Comparison/*>LogComparison*/ {
     /// The last record that both logs have, before any difference.
     pub last_shared: Option<Offset>,
     pub first_difference: Option<Offset>,
 }
 
-struct Digest {
+/// The fingerprint of a record's content.
+struct Digest/*>RecordDigest*/ {
+    /// A hash of the key, the value and the headers.
     hash: u64,
-    /// None under LogAppendTime, where each cluster has its own.
-    created: Option<TimestampMs>,
+    /// The record's timestamp. `None` with LogAppendTime, where each cluster assigns its own.
+    created/*>create_time*/: Option<TimestampMs>,
 }
 
 impl History {
-    /// Returns the offset of the next fetch.
+    /// Adds the digests of the fetched offsets. Returns the offset of the next fetch.
     pub(super) fn add(&mut self, fetched: &Fetched) -> Result<Offset, Error> {
         fetched.walk(|header, offset, record| {
             self.digests
@@ -86,32 +94,33 @@ impl History {
         })
     }
 
-    /// Without markers and aborted records, which then count neither way.
+    /// Drops markers and aborted records, so that a comparison ignores their offsets.
     pub(super) fn only_records(mut self) -> Self {
         self.digests.retain(|_, digest| digest.is_some());
         self
     }
 
+    /// Compares the offsets that both logs have, in order, up to the first difference.
     pub(super) fn compare(&self, other: &Self) -> Comparison {
-        let mut found = Comparison::default();
+        let mut comparison = Comparison::default();
         for (offset, digest) in &self.digests {
             match (digest, other.digests.get(offset)) {
                 (_, None) | (None, Some(None)) => {}
                 (Some(digest), Some(Some(other))) if digest.matches(other) => {
-                    found.last_shared = Some(*offset)
+                    comparison.last_shared = Some(*offset)
                 }
                 _ => {
-                    found.first_difference = Some(*offset);
+                    comparison.first_difference = Some(*offset);
                     break;
                 }
             }
         }
-        found
+        comparison
     }
 }
 
 impl Digest {
-    fn of(batch: &BatchHeader, record: &Record<'_>) -> Self {
+    fn of/*>new*/(batch: &BatchHeader, record: &Record<'_>) -> Self {
         let mut hasher = DefaultHasher::new();
         (record.key, record.value).hash(&mut hasher);
         for header in record.headers() {
@@ -123,6 +132,7 @@ impl Digest {
         }
     }
 
+    /// Returns whether the records are equal. Timestamps count only if both are create times.
     fn matches(&self, other: &Self) -> bool {
         self.hash == other.hash && self.created.zip(other.created).is_none_or(|(a, b)| a == b)
     }

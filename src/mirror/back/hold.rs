@@ -1,34 +1,40 @@
-//! When a process may write to Kafka.
+//! The lease that lets only one process at a time write a partition to Kafka.
 //!
-//! A leader of corelog keeps its holder only in memory, and only while the connection lasts. So a hold can end at any
-//! moment, unknown to the holder. A holder therefore writes only for [`LEASE`] after it has sent an accepted report, and
-//! a new holder first waits for that long.
+//! A corelog leader keeps a partition's holder only in memory, and only while the connection lasts.
+//! So a process can lose its claim at any moment without noticing. A holder therefore writes only
+//! for [`LEASE`] after it has sent an accepted report, and a new holder first waits for that long.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-pub(super) const LEASE: Duration = Duration::from_secs(3);
+/// The time for which a process may write after it has sent an accepted report.
+pub(super) const LEASE/*>LEASE_DURATION*/: Duration = Duration::from_secs(3);
 
-/// An unbroken series of accepted reports.
+/// The period in which this process may write a partition to Kafka. An unbroken series of accepted
+/// reports extends it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Hold {
+pub(super) struct Hold/*>WriteLease*/ {
+    /// The time by which the lease of any earlier holder has expired.
     from: Instant,
+    /// The expiry (exclusive).
     until: Instant,
 }
 
 impl Hold {
-    /// The hold after a report that was accepted. Its answer took `took`.
-    pub(super) fn renewed(before: Option<Self>, sent: Instant, took: Duration) -> Self {
-        let answered = sent + took;
-        let unbroken = before.filter(|before| answered < before.until);
+    /// Returns the lease after an accepted report. It continues `previous` only if the response
+    /// arrived before that expired.
+    pub(super) fn renewed(previous: Option<Self>, sent_at: Instant, round_trip: Duration) -> Self {
+        let received_at = sent_at + round_trip;
+        let unbroken = previous.filter(|previous| received_at < previous.until);
         Self {
-            from: unbroken.map_or(answered + LEASE, |before| before.from),
-            until: sent + LEASE,
+            from: unbroken.map_or(received_at + LEASE, |previous| previous.from),
+            until: sent_at + LEASE,
         }
     }
 
-    /// Since when no other process starts a write. None if this process may not write now.
+    /// Returns the time since which no other process can have started a write, or `None` if this
+    /// process may not write now.
     pub(super) fn exclusive_since(self, now: Instant) -> Option<Instant> {
         (self.from..self.until).contains(&now).then_some(self.from)
     }

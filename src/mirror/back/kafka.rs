@@ -1,4 +1,5 @@
-//! Connections to Kafka's leaders, its topics, and its permissions.
+//! Kafka's side of reverse mirroring: connections to its leaders, checks of topics and permissions,
+//! and its errors.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +13,12 @@ use corelog_wire::kafka::ErrorCode;
 use super::piece::Piece;
 use crate::{Error, Kind, Sides};
 
-/// Checks that Kafka would take records and markers for this topic. Nothing is written: both requests name a partition
-/// that cannot exist, and Kafka checks permissions first.
+/// Checks that Kafka would accept records and markers for this topic. Nothing is written: both
+/// requests name a partition that cannot exist, and Kafka checks permissions first.
 ///
 /// # Errors
-/// Names the missing permission, or why Kafka cannot be asked.
-pub async fn check(sides: &Sides, topic: &str) -> Result<(), Error> {
+/// If a permission is missing, or Kafka is unreachable.
+pub async fn check/*>check_write_permissions*/(sides: &Sides, topic: &str) -> Result<(), Error> {
     if sides.source_has_roles {
         return Ok(());
     }
@@ -28,8 +29,8 @@ pub async fn check(sides: &Sides, topic: &str) -> Result<(), Error> {
         .map_err(at_kafka)?;
     let first = TopicPartition::new(topic, PartitionIndex(0));
     let leader = Leaders::default().of(kafka, &first).await?;
-    let nowhere = TopicPartition::new(topic, PartitionIndex(i32::MAX));
-    let passed = |outcome: Result<(), ClientError>| match outcome {
+    let nonexistent = TopicPartition::new(topic, PartitionIndex(i32::MAX));
+    let check_authorized = |outcome: Result<(), ClientError>| match outcome {
         Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(()),
         outcome => outcome.map_err(|mut error| {
             error.context = format!("topic '{topic}'");
@@ -40,27 +41,29 @@ pub async fn check(sides: &Sides, topic: &str) -> Result<(), Error> {
     batch
         .push(TimestampMs(0), None, None, &[])
         .expect("an empty record fits a batch");
-    passed(
+    check_authorized(
         leader
-            .produce_raw(&nowhere, batch.finish().freeze())
+            .produce_raw(&nonexistent, batch.finish().freeze())
             .await
             .map(drop),
     )?;
     let producer = kafka.init_producer().await.map_err(at_kafka)?;
-    passed(leader.write_abort_markers(&nowhere, producer, 1).await)
+    check_authorized(leader.write_abort_markers(&nonexistent, producer, 1).await)
 }
 
-/// At most one connection per broker. They have one user at a time, so no request waits behind another.
+/// A cache of at most one connection per Kafka broker. One writer uses it at a time, so no request
+/// waits behind another.
 #[derive(Default)]
-pub(super) struct Leaders(BTreeMap<NodeId, Connection>);
+pub(super) struct Leaders/*>LeaderConnections*/(BTreeMap<NodeId, Connection>);
 
 impl Leaders {
-    pub(super) async fn of(
+    /// Returns a connection to the partition's leader according to the cached metadata.
+    pub(super) async fn of/*>connect*/(
         &mut self,
         kafka: &Client,
-        at: &TopicPartition,
+        partition: &TopicPartition,
     ) -> Result<Connection, Error> {
-        let broker = kafka.known_leader(at).map_err(at_kafka)?;
+        let broker = kafka.known_leader(partition).map_err(at_kafka)?;
         let connection = reopened(kafka, self.0.remove(&broker.node), &broker.address())
             .await
             .map_err(at_kafka)?;
@@ -69,42 +72,43 @@ impl Leaders {
     }
 }
 
-pub(super) async fn reopened(
+/// Returns the cached connection if it is still open to `address`, or else a new one.
+pub(super) async fn reopened/*>reuse_or_connect*/(
     client: &Client,
-    open: Option<Connection>,
+    cached: Option<Connection>,
     address: &str,
 ) -> Result<Connection, ClientError> {
-    match open.filter(|open| !open.is_ended() && open.address() == address) {
-        Some(open) => Ok(open),
+    match cached.filter(|cached| !cached.is_ended() && cached.address() == address) {
+        Some(cached) => Ok(cached),
         None => client.open(address).await,
     }
 }
 
-/// Refuses if the latest metadata shows another topic of this name.
+/// Fails with `Refused` if the cached metadata shows that Kafka's topic was recreated.
 pub(super) fn check_not_replaced(kafka: &Client, topic: &MirroredTopic) -> Result<(), Error> {
-    let known = kafka.known();
-    let found = known.topics.get(&topic.name);
-    if found.is_some_and(|found| found.error.is_none() && found.id != topic.target.source) {
-        let why = "the source's topic was deleted and created again, so there is no way back to it. The records stay here. End it with `corelog mirror end-reverse`";
-        return Err(Error::new(Kind::Refused, why));
+    let metadata = kafka.known();
+    let current = metadata.topics.get(&topic.name);
+    if current.is_some_and(|current| current.error.is_none() && current.id != topic.target.source) {
+        let message = "the source's topic was deleted and created again, so there is no way back to it. The records stay here. End it with `corelog mirror end-reverse`";
+        return Err(Error::new(Kind::Refused, message));
     }
     Ok(())
 }
 
-/// Adds the partitions that Kafka lacks by the latest metadata.
+/// Adds the partitions that Kafka's topic lacks according to the cached metadata.
 pub(super) async fn add_partitions(kafka: &Client, topic: &MirroredTopic) -> Result<(), Error> {
     let count = topic.partitions.cast_signed();
     let last = PartitionIndex(count - 1);
-    let known = kafka.known();
-    let found = known
+    let metadata = kafka.known();
+    let current = metadata
         .topics
         .get(&topic.name)
-        .filter(|found| found.error.is_none());
-    if found.is_none_or(|found| found.partitions.contains_key(&last)) {
+        .filter(|current| current.error.is_none());
+    if current.is_none_or(|current| current.partitions.contains_key(&last)) {
         return Ok(());
     }
     match kafka.create_partitions(&topic.name, count, false).await {
-        // That code says that the topic has grown meanwhile.
+        // INVALID_PARTITIONS means that the topic has grown meanwhile.
         Err(error) if error.code() != Some(ErrorCode::INVALID_PARTITIONS) => Err(Error::of(
             error,
             "add partitions at the source, which needs Alter on the topic",
@@ -113,17 +117,18 @@ pub(super) async fn add_partitions(kafka: &Client, topic: &MirroredTopic) -> Res
     }
 }
 
-/// Kafka has refused the piece before any append, and may take its records in smaller batches.
-pub(super) fn wants_smaller(error: &Error, piece: &Piece) -> bool {
+/// Returns whether Kafka refused a write as too large, before any append, and may accept its
+/// records in smaller batches.
+pub(super) fn wants_smaller/*>should_split*/(error: &Error, write: &Piece) -> bool {
     let codes = [
         ErrorCode::MESSAGE_TOO_LARGE,
         ErrorCode::RECORD_LIST_TOO_LARGE,
     ]
     .map(Some);
-    piece.count > 1 && matches!(&error.kind, Kind::Client(error) if codes.contains(&error.code()))
+    write.count > 1 && matches!(&error.kind, Kind::Client(error) if codes.contains(&error.code()))
 }
 
-/// Classifies a failure after which the way back tries again.
+/// Classifies a failure after which reverse mirroring retries.
 pub(super) fn cause_of(error: &Error) -> MirrorCause {
     let Kind::Client(error) = &error.kind else {
         return MirrorCause::Other;
@@ -137,7 +142,8 @@ pub(super) fn cause_of(error: &Error) -> MirrorCause {
     }
 }
 
-pub(super) fn at_kafka(error: ClientError) -> Error {
+/// Wraps an error from Kafka, and names the permission or setting that would resolve it.
+pub(super) fn at_kafka/*>kafka_error*/(error: ClientError) -> Error {
     let context = match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
             "the way back needs Write on the source's topic"

@@ -1,19 +1,20 @@
-//! The way back to Apache Kafka, which lets no client choose an offset.
+//! Reverse mirroring to Apache Kafka, which lets no client choose an offset.
 //!
-//! The offsets stay equal while exactly one record or marker is appended for each offset of corelog. So a write with an
-//! unknown outcome is never repeated: Kafka's log says where to go on. Nothing here deletes a record.
+//! The offsets stay equal as long as exactly one record or marker is appended for each offset of
+//! corelog. So a write with an unknown outcome is never retried: Kafka's log determines where to
+//! resume. Nothing here deletes a record.
 //!
-//! `history`, `hold`, `piece` and `position` are the rules, and do no I/O.
+//! `digest`, `lease`, `rebatch` and `position` contain the rules, and do no I/O.
 
-mod follower;
-mod history;
-mod hold;
+mod follower/*>supervisor*/;
+mod history/*>digest*/;
+mod hold/*>lease*/;
 mod kafka;
 #[cfg(test)]
 mod model_test;
 mod new_offsets;
 mod partition;
-mod piece;
+mod piece/*>rebatch*/;
 mod position;
 mod reader;
 mod writer;

@@ -1,7 +1,8 @@
-//! The rules against a model of Kafka.
+//! Tests the rules of reverse mirroring against a model of Kafka.
 //!
-//! Faults: a request is late by less than `REST`, or is applied in part; its answer is lost; uncommitted batches are
-//! truncated; a process restarts; corelog forgets the holder. Property: Kafka's log becomes equal to corelog's.
+//! Faults: a request is late by less than [`super::position::REST`], or is applied in part; its
+//! response is lost; uncommitted batches are truncated; a process restarts; corelog loses the
+//! holder. Property: Kafka's log becomes equal to corelog's.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -38,14 +39,14 @@ fn marker(committed: bool) -> BytesMut {
 }
 
 #[derive(Default)]
-struct Log {
+struct Log/*>ModelLog*/ {
     batches: Vec<Bytes>,
     aborted: Vec<(Offset, ProducerId)>,
 }
 
 impl Log {
-    /// Transactions, by their numbers of records. A negative one is aborted.
-    fn of(transactions: &[i64]) -> Self {
+    /// Builds a log of transactions with these record counts. A negative count means an abort.
+    fn of/*>with_transactions*/(transactions: &[i64]) -> Self {
         let mut log = Self::default();
         for count in transactions {
             let mut batch = BatchBuilder::new(Codec::None);
@@ -83,21 +84,21 @@ impl Log {
         self.batches.push(batch.freeze());
     }
 
-    fn fetch(&self, wanted: Range<Offset>) -> Fetched {
+    fn fetch(&self, offsets: Range<Offset>) -> Fetched {
         Fetched {
             batches: self.batches.concat().into(),
             aborted: self.aborted.clone(),
-            wanted,
+            wanted: offsets,
         }
     }
 
-    fn difference(&self, other: &Self) -> Option<Offset> {
-        let [ours, theirs] = [self, other].map(|log| {
+    fn difference/*>first_difference*/(&self, other: &Self) -> Option<Offset> {
+        let [digest, other_digest] = [self, other].map(|log| {
             let mut history = History::default();
             history.add(&log.fetch(Offset(0)..log.end())).unwrap();
             history
         });
-        ours.compare(&theirs).first_difference
+        digest.compare(&other_digest).first_difference
     }
 }
 
@@ -106,13 +107,15 @@ fn header(batch: &[u8]) -> BatchHeader {
 }
 
 #[derive(Default)]
-struct Kafka {
+struct Kafka/*>ModelKafka*/ {
     log: Log,
-    committed: Offset,
-    late: Vec<(Instant, BytesMut)>,
+    committed/*>high_watermark*/: Offset,
+    /// The batches in flight, each with its time of arrival.
+    late/*>delayed_batches*/: Vec<(Instant, BytesMut)>,
 }
 
 impl Kafka {
+    /// Appends the delayed batches that are due, and sometimes truncates or commits the log.
     fn tick(&mut self, now: Instant, random: &mut Random) {
         for (_, batch) in self.late.extract_if(.., |(due, _)| *due <= now) {
             self.log.push(batch);
@@ -127,7 +130,7 @@ impl Kafka {
         }
     }
 
-    /// True if the write is acknowledged.
+    /// Applies a write, or delays a part of it. Returns whether it is acknowledged.
     fn write(&mut self, mut batches: Vec<BytesMut>, now: Instant, random: &mut Random) -> bool {
         if random.chance(400) {
             batches.truncate(random.below(4) as usize);
@@ -143,13 +146,14 @@ impl Kafka {
 }
 
 #[derive(Default)]
-struct Process {
-    hold: Option<Hold>,
-    since: Option<Instant>,
+struct Process/*>ModelProcess*/ {
+    hold/*>lease*/: Option<Hold>,
+    since/*>lease_start*/: Option<Instant>,
     position: Position,
 }
 
 impl Process {
+    /// Observes Kafka's log end, and sends one write if the rules allow that.
     fn turn(&mut self, corelog: &Log, kafka: &mut Kafka, now: Instant, random: &mut Random) {
         let Some(since) = self.hold.and_then(|hold| hold.exclusive_since(now)) else {
             return;
@@ -166,16 +170,16 @@ impl Process {
         let Some(end) = self.position.equal().filter(|end| *end < corelog.end()) else {
             return;
         };
-        let piece = pieces(&corelog.fetch(end..corelog.end()), 150)
+        let write = pieces(&corelog.fetch(end..corelog.end()), 150)
             .unwrap()
             .0
             .remove(0);
-        let batches = match piece.stamped(&mut producer(7, 0)) {
+        let batches = match write.stamped(&mut producer(7, 0)) {
             Some(batch) => vec![batch.into()],
-            None => (0..piece.count).map(|_| marker(false)).collect(),
+            None => (0..write.count).map(|_| marker(false)).collect(),
         };
         self.position = if kafka.write(batches, now, random) {
-            Position::Equal(piece.end())
+            Position::Equal(write.end())
         } else {
             Position::Unknown
         };
@@ -208,17 +212,17 @@ fn two_processes_keep_the_offsets_equal_through_lost_answers_and_restarts() {
                 process.turn(&corelog, &mut kafka, now, &mut random);
             }
         }
-        let found = (
+        let outcome = (
             kafka.committed,
             kafka.log.end(),
             corelog.difference(&kafka.log),
         );
-        assert_eq!(found, (corelog.end(), corelog.end(), None), "seed {seed}");
+        assert_eq!(outcome, (corelog.end(), corelog.end(), None), "seed {seed}");
     }
 }
 
 #[test]
-fn a_hold_starts_after_a_lease_and_a_late_answer_breaks_it() {
+fn a_hold_starts_after_a_lease_and_a_late_answer_breaks_it/*>a_lease_starts_after_a_wait_and_a_late_response_breaks_it*/() {
     let start = Instant::now();
     let first = Hold::renewed(None, start, Duration::ZERO);
     let second = Hold::renewed(Some(first), start + TICK, TICK);
@@ -232,17 +236,17 @@ fn a_hold_starts_after_a_lease_and_a_late_answer_breaks_it() {
 }
 
 #[test]
-fn pieces_start_inside_batches_and_never_bridge_a_gap() {
+fn pieces_start_inside_batches_and_never_bridge_a_gap/*>writes_start_inside_batches_and_never_bridge_a_gap*/() {
     let mut log = Log::of(&[3, -130, 2, 2]);
     // Compaction takes the marker between the last two transactions.
     log.batches.remove(5);
-    let (found, next) = pieces(&log.fetch(Offset(1)..Offset(139)), BATCH_BYTES_MAX).unwrap();
-    let found: Vec<_> = found
+    let (writes, next) = pieces(&log.fetch(Offset(1)..Offset(139)), BATCH_BYTES_MAX).unwrap();
+    let writes: Vec<_> = writes
         .iter()
-        .map(|piece| (piece.base.0, piece.count))
+        .map(|write| (write.base.0, write.count))
         .collect();
     assert_eq!(
-        found,
+        writes,
         [(1, 2), (3, MARKERS_MAX), (131, 4), (135, 2), (138, 1)]
     );
     assert_eq!(next, Offset(139));
@@ -254,40 +258,40 @@ fn a_batch_goes_as_a_plain_one_and_its_sequence_wraps() {
     let mut first = BytesMut::from(&log.batches[0][..]);
     stamp_append_time(&mut first, TimestampMs(99));
     log.batches[0] = first.freeze();
-    let (found, _) = pieces(&log.fetch(Offset(0)..log.end()), BATCH_BYTES_MAX).unwrap();
-    let mut own = ProducerState {
+    let (writes, _) = pieces(&log.fetch(Offset(0)..log.end()), BATCH_BYTES_MAX).unwrap();
+    let mut current = ProducerState {
         base_sequence: i32::MAX,
         ..producer(7, 0)
     };
-    let sent = validate(&found[0].stamped(&mut own).unwrap(), &Policy::default()).unwrap();
+    let sent = validate(&writes[0].stamped(&mut current).unwrap(), &Policy::default()).unwrap();
     assert_eq!(
-        (sent.attributes.0, sent.producer_id, own.base_sequence),
-        (0, own.id, 2)
+        (sent.attributes.0, sent.producer_id, current.base_sequence),
+        (0, current.id, 2)
     );
     assert_eq!(log.difference(&Log::of(&[3])), None);
 }
 
 #[test]
 fn a_foreign_record_or_marker_is_a_difference_and_compaction_is_none() {
-    let ours = Log::of(&[2, 2]);
-    assert_eq!(ours.difference(&Log::of(&[3])), Some(Offset(2)));
-    assert_eq!(ours.difference(&Log::of(&[1])), Some(Offset(1)));
-    let mut theirs = Log::of(&[2]);
-    let first = theirs.batches.remove(0);
-    assert_eq!(ours.difference(&theirs), None);
-    theirs.push(first.into());
-    assert_eq!(ours.difference(&theirs), Some(Offset(3)));
+    let corelog = Log::of(&[2, 2]);
+    assert_eq!(corelog.difference(&Log::of(&[3])), Some(Offset(2)));
+    assert_eq!(corelog.difference(&Log::of(&[1])), Some(Offset(1)));
+    let mut kafka = Log::of(&[2]);
+    let first = kafka.batches.remove(0);
+    assert_eq!(corelog.difference(&kafka), None);
+    kafka.push(first.into());
+    assert_eq!(corelog.difference(&kafka), Some(Offset(3)));
 }
 
 #[test]
 fn the_next_producer_fences_the_last() {
-    for (logged, own, next) in [
+    for (logged, current, next) in [
         (None, ProducerState::NONE, None),
         (None, producer(7, 0), Some(producer(7, 1))),
         (Some(producer(7, 3)), producer(8, 9), Some(producer(7, 4))),
         (Some(producer(7, 3)), producer(7, 5), Some(producer(7, 6))),
         (Some(producer(7, i16::MAX - 1)), producer(7, 5), None),
     ] {
-        assert_eq!(next_producer(logged, own), next);
+        assert_eq!(next_producer(logged, current), next);
     }
 }

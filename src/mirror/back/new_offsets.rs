@@ -1,4 +1,5 @@
-//! The way back when the offsets cannot stay equal.
+//! `failback --new-offsets`: copies records back to the source when their offsets cannot stay
+//! equal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,81 +20,87 @@ use super::reader::Reader;
 use crate::record::partitions_of;
 use crate::{Error, Kind, Sides};
 
-/// So many offsets of each log are in memory for a comparison.
+/// The maximum number of offsets per log that a comparison keeps in memory.
 const COMPARED_OFFSETS_MAX: i64 = 100_000;
-/// The step of the search for records that the source has lost.
+/// The number of offsets per step of the backward search for records that the source has lost.
 const LOOK_BACK_OFFSETS: i64 = 1000;
 
-type Offsets = BTreeMap<TopicPartition, GroupOffset>;
+/// One group's offsets at the destination.
+type Offsets/*>OffsetsByPartition*/ = BTreeMap<TopicPartition, GroupOffset>;
 
 /// A group's offset in one partition of the destination.
 struct GroupOffset {
     commit: Commit,
-    /// It only repeats an earlier commit at the source, so it must not replace the present one.
+    /// Whether the mirror copied it from the source. It must then not replace the source's current
+    /// offset.
     is_mirrored: bool,
 }
 
-/// Appends the committed records that the source lacks, and gives each group the new offset of its next record. The topic
-/// must be fenced, without `reverse` and without open transactions. A repeated call may append the records again.
+/// Appends the committed records that the source lacks, and gives each group the new offset of its
+/// next record. The topic must be fenced, without `reverse` and without open transactions. A
+/// repeated call may append the records again.
 ///
-/// All requests name the topic, so `check_source` must read its metadata and refuse one that was deleted or created again.
-/// It comes before the records, before the groups' offsets, and last: after a success, the operator may delete our copy.
+/// All requests address the topic by name, so `check_source` must read its metadata and fail if it
+/// was deleted or recreated. It is called before the records, before the group offsets, and at the
+/// end, because after a success the operator may delete the destination's topic.
 ///
 /// # Errors
-/// `Refused` if the topic is not ready; what a cluster refuses.
+/// `Refused` if the topic is not ready. `Client` if a request fails.
 pub async fn copy_with_new_offsets(
     sides: &Sides,
     topic: &MirroredTopic,
     check_source: impl AsyncFn() -> Result<(), Error>,
 ) -> Result<(), Error> {
-    // A running mirror needs a moment to see that `reverse` is off. A write that comes even later only doubles records.
+    // A running mirror process needs a moment to see that `reverse` is off. An even later write
+    // only duplicates records.
     sleep(LEASE + REST).await;
     check_source().await?;
     add_partitions(&sides.source, topic).await?;
     let groups = read_groups(&sides.destination, &topic.name).await;
     let mut groups = groups.map_err(|error| Error::of(error, "read the destination's groups"))?;
     let mut leaders = Leaders::default();
-    for (at, standing) in sides
+    for (partition, status) in sides
         .destination
         .mirror_standings(&partitions_of(topic))
         .await
     {
-        let standing =
-            standing.map_err(|error| Error::of(error, "describe the destination's mirrors"))?;
-        let Some(promoted) =
-            promotion_offset(&standing, topic).filter(|_| standing.last_stable == standing.end)
+        let status =
+            status.map_err(|error| Error::of(error, "describe the destination's mirrors"))?;
+        let Some(promoted_at) =
+            promotion_offset(&status, topic).filter(|_| status.last_stable == status.end)
         else {
             return Err(Error::new(
                 Kind::Refused,
-                format!("{at} still takes writes. Run the command again"),
+                format!("{partition} still takes writes. Run the command again"),
             ));
         };
-        let mut tries = Tries::new(&sides.source, &at);
+        let mut retries = Tries::new(&sides.source, &partition);
         let source_end = loop {
-            match Reader::source(sides, &at).end().await {
+            match Reader::source(sides, &partition).end().await {
                 Ok(end) => break end,
-                Err(error) => tries.again(error).await?,
+                Err(error) => retries.again(error).await?,
             }
         };
-        let from = shared_end(sides, &at, promoted..source_end.min(standing.end)).await?;
+        let copy_start = shared_end(sides, &partition, promoted_at..source_end.min(status.end)).await?;
         let committed = groups
             .iter()
-            .filter_map(|(_, offsets)| Some(offsets.get(&at)?.commit.0));
-        let mut translation = Translation::new(committed, from..source_end);
+            .filter_map(|(_, offsets)| Some(offsets.get(&partition)?.commit.0));
+        let mut translation = Translation::new(committed, copy_start..source_end);
         append(
             sides,
             &mut leaders,
-            &at,
-            from..standing.end,
+            &partition,
+            copy_start..status.end,
             &mut translation,
         )
         .await?;
         for offset in groups
             .iter_mut()
-            .filter_map(|(_, offsets)| offsets.get_mut(&at))
+            .filter_map(|(_, offsets)| offsets.get_mut(&partition))
         {
-            // The source has lost the records from `from` on, so its own offset there is wrong.
-            offset.is_mirrored &= offset.commit.0 <= from;
+            // The source has lost the records from `copy_start` on, so its own offset there is
+            // wrong.
+            offset.is_mirrored &= offset.commit.0 <= copy_start;
             offset.commit.0 = translation.of(offset.commit.0);
         }
     }
@@ -110,29 +117,30 @@ pub async fn copy_with_new_offsets(
     check_source().await
 }
 
-/// The offset after the last record that the source has committed at its equal offset, before any difference.
-async fn shared_end(
+/// Returns the offset after the last committed record that both clusters have at the same offset,
+/// before any difference. `since_promotion` runs from the promotion offset to the lower log end.
+async fn shared_end/*>find_shared_end*/(
     sides: &Sides,
-    at: &TopicPartition,
-    both: Range<Offset>,
+    partition: &TopicPartition,
+    since_promotion: Range<Offset>,
 ) -> Result<Offset, Error> {
-    let ours = Reader::destination(sides, at);
-    let theirs = Reader::source(sides, at).committed();
-    let start = ours.start().await?.max(theirs.start().await?);
-    let end = both.end.min(theirs.last_stable().await?);
-    let mut shared = both.start.min(end);
-    if let Some(lost) = first_lost(&ours, &theirs, start..shared).await? {
+    let destination = Reader::destination(sides, partition);
+    let source = Reader::source(sides, partition).committed();
+    let start = destination.start().await?.max(source.start().await?);
+    let end = since_promotion.end.min(source.last_stable().await?);
+    let mut shared = since_promotion.start.min(end);
+    if let Some(lost) = first_lost(&destination, &source, start..shared).await? {
         return Ok(lost);
     }
     let mut from = shared.max(start);
     while from < end {
         let to = from.plus(COMPARED_OFFSETS_MAX).min(end);
-        let found = ours
+        let comparison = destination
             .history(from..to)
             .await?
-            .compare(&theirs.history(from..to).await?);
-        shared = found.last_shared.map_or(shared, |last| last.plus(1));
-        if found.first_difference.is_some() {
+            .compare(&source.history(from..to).await?);
+        shared = comparison.last_shared.map_or(shared, |last| last.plus(1));
+        if comparison.first_difference.is_some() {
             break;
         }
         from = to;
@@ -140,91 +148,101 @@ async fn shared_end(
     Ok(shared)
 }
 
-/// A source that has crashed may have lost its last mirrored records, and have given their offsets to others.
-async fn first_lost(
-    ours: &Reader<'_>,
-    theirs: &Reader<'_>,
+/// Searches backward through the `mirrored` offsets for the first one at which the source now has
+/// another record. After a crash, it may have lost its last records and reused their offsets.
+async fn first_lost/*>find_first_lost*/(
+    destination: &Reader<'_>,
+    source: &Reader<'_>,
     mut mirrored: Range<Offset>,
 ) -> Result<Option<Offset>, Error> {
     let mut lost = None;
     while !mirrored.is_empty() {
         let from = mirrored.end.plus(-LOOK_BACK_OFFSETS).max(mirrored.start);
-        let records = ours.history(from..mirrored.end).await?.only_records();
-        let found = records.compare(&theirs.history(from..mirrored.end).await?);
-        if found.first_difference.is_none() {
+        let records = destination.history(from..mirrored.end).await?.only_records();
+        let comparison = records.compare(&source.history(from..mirrored.end).await?);
+        if comparison.first_difference.is_none() {
             break;
         }
-        (lost, mirrored.end) = (found.first_difference, from);
+        lost = comparison.first_difference;
+        mirrored.end = from;
     }
     Ok(lost)
 }
 
-async fn append(
+/// Appends the destination's committed records in `remaining` to the source, and adds their new
+/// offsets to `translation`.
+async fn append/*>append_records*/(
     sides: &Sides,
     leaders: &mut Leaders,
-    at: &TopicPartition,
-    mut left: Range<Offset>,
+    partition: &TopicPartition,
+    mut remaining: Range<Offset>,
     translation: &mut Translation,
 ) -> Result<(), Error> {
-    let reader = Reader::destination(sides, at);
+    let reader = Reader::destination(sides, partition);
     let mut producer = sides.source.init_producer().await.map_err(at_kafka)?;
     let mut bytes_max = BATCH_BYTES_MAX;
-    while !left.is_empty() {
-        let (pieces, next) = reader.pieces(left.clone(), bytes_max).await?;
-        if next == left.start {
+    while !remaining.is_empty() {
+        let (writes, next) = reader.pieces(remaining.clone(), bytes_max).await?;
+        if next == remaining.start {
             return Err(reader.stalled(next));
         }
-        left.start = next;
-        for piece in pieces {
-            let before = producer;
-            let Some(batch) = piece.stamped(&mut producer) else {
+        remaining.start = next;
+        for write in writes {
+            let previous_producer = producer;
+            // Markers only keep offsets equal, so they are skipped here.
+            let Some(batch) = write.stamped(&mut producer) else {
                 continue;
             };
-            // The batch keeps its sequence through all tries, so the source stores it once.
-            let mut tries = Tries::new(&sides.source, at);
+            // The batch keeps its sequence in all retries, so the source stores it once.
+            let mut retries = Tries::new(&sides.source, partition);
             let written = loop {
-                let written = match leaders.of(&sides.source, at).await {
+                let written = match leaders.of(&sides.source, partition).await {
                     Ok(leader) => leader
-                        .produce_raw(at, batch.clone())
+                        .produce_raw(partition, batch.clone())
                         .await
                         .map_err(at_kafka),
                     Err(error) => Err(error),
                 };
                 match written {
-                    Err(error) if error.is_retriable() => tries.again(error).await?,
+                    Err(error) if error.is_retriable() => retries.again(error).await?,
                     written => break written,
                 }
             };
             if written
                 .as_ref()
-                .is_err_and(|error| wants_smaller(error, &piece))
+                .is_err_and(|error| wants_smaller(error, &write))
             {
-                (producer, left.start, bytes_max) = (before, piece.base, bytes_max / 2);
+                // Nothing was appended, so read these records again into smaller batches.
+                producer = previous_producer;
+                remaining.start = write.base;
+                bytes_max /= 2;
                 break;
             }
-            translation.placed(piece.base..piece.end(), written?);
+            translation.placed(write.base..write.end(), written?);
         }
     }
     Ok(())
 }
 
-/// Waits out an election or a new partition at the source.
-struct Tries<'a> {
+/// The retry state of one request, which waits out an election or a new partition at the source.
+struct Tries/*>SourceRetries*/<'a> {
     client: &'a Client,
     topic: &'a str,
     first_failure: Option<Instant>,
 }
 
 impl<'a> Tries<'a> {
-    fn new(client: &'a Client, at: &'a TopicPartition) -> Self {
+    fn new(client: &'a Client, partition: &'a TopicPartition) -> Self {
         Self {
             client,
-            topic: &at.topic,
+            topic: &partition.topic,
             first_failure: None,
         }
     }
 
-    async fn again(&mut self, error: Error) -> Result<(), Error> {
+    /// Pauses and refreshes the metadata before a retry. Returns `error` if it is not retriable, or
+    /// the client's retry time is up.
+    async fn again/*>back_off*/(&mut self, error: Error) -> Result<(), Error> {
         let options = self.client.options();
         if !error.is_retriable()
             || self
@@ -244,13 +262,14 @@ impl<'a> Tries<'a> {
     }
 }
 
-/// The new offsets of the groups in one partition.
-struct Translation {
-    /// What the source held after the shared records, before the first append.
+/// Maps the groups' offsets in one partition of the destination to new offsets at the source.
+struct Translation/*>OffsetTranslation*/ {
+    /// The source's offsets after the shared records, before the first append.
     unshared: Range<Offset>,
-    /// By the old offset. None until a record at or after that offset is placed.
-    found: BTreeMap<Offset, Option<Offset>>,
-    placed_end: Option<Offset>,
+    /// The new offset for each old one. `None` until a record at or after the old one is appended.
+    found/*>new_offsets*/: BTreeMap<Offset, Option<Offset>>,
+    /// The source's offset after the last appended record.
+    placed_end/*>appended_end*/: Option<Offset>,
 }
 
 impl Translation {
@@ -262,14 +281,16 @@ impl Translation {
         }
     }
 
-    fn placed(&mut self, old: Range<Offset>, base: Offset) {
+    /// Notes that the destination's offsets `old` were appended to the source at `base`.
+    fn placed/*>record_append*/(&mut self, old: Range<Offset>, base: Offset) {
         for (offset, new) in self.found.range_mut(..old.end) {
             new.get_or_insert(base.plus((offset.0 - old.start.0).max(0)));
         }
         self.placed_end = Some(base.plus(old.end.0 - old.start.0));
     }
 
-    fn of(&self, old: Offset) -> Offset {
+    /// Returns the source's offset for a group's `old` one. Offsets of shared records don't change.
+    fn of/*>translate*/(&self, old: Offset) -> Offset {
         let new = self.found.get(&old).copied().flatten().or(self.placed_end);
         new.filter(|_| old >= self.unshared.start)
             .unwrap_or(old.min(self.unshared.end))
@@ -280,6 +301,7 @@ fn is_share(group: &ListedGroup) -> bool {
     group.kind.eq_ignore_ascii_case("share")
 }
 
+/// Lists the groups that have offsets for `topic`, each with these offsets.
 async fn read_groups(
     client: &Client,
     topic: &str,
@@ -287,7 +309,7 @@ async fn read_groups(
     let mut groups = Vec::new();
     for group in client.list_groups().await? {
         let mut commits = read_commits(client, &group).await?;
-        commits.retain(|at, _| at.topic == topic);
+        commits.retain(|partition, _| partition.topic == topic);
         if commits.is_empty() {
             continue;
         }
@@ -295,10 +317,10 @@ async fn read_groups(
             .authored_offsets(&group.id)
             .await?
             .unwrap_or_default();
-        let offsets = commits.into_iter().map(|(at, commit)| {
-            let is_mirrored = matches!(authored.offsets.get(&at), Some((_, OffsetAuthor::Mirror)));
+        let offsets = commits.into_iter().map(|(partition, commit)| {
+            let is_mirrored = matches!(authored.offsets.get(&partition), Some((_, OffsetAuthor::Mirror)));
             (
-                at,
+                partition,
                 GroupOffset {
                     commit,
                     is_mirrored,
@@ -310,6 +332,7 @@ async fn read_groups(
     Ok(groups)
 }
 
+/// Reads a group's committed offsets, or a share group's start offsets. An unknown group has none.
 async fn read_commits(
     client: &Client,
     group: &ListedGroup,
@@ -318,7 +341,7 @@ async fn read_commits(
         client
             .share_offsets(&group.id, None)
             .await
-            .map(|found| found.commits)
+            .map(|offsets| offsets.commits)
     } else {
         client.commits(&group.id).await
     };
@@ -328,7 +351,8 @@ async fn read_commits(
     }
 }
 
-async fn write_group(
+/// Commits a group's translated offsets at the source, unless the group has members there.
+async fn write_group/*>commit_group_offsets*/(
     client: &Client,
     group: &ListedGroup,
     offsets: Offsets,
@@ -340,25 +364,25 @@ async fn write_group(
         );
         return Ok(());
     }
-    let present = read_commits(client, group).await?;
+    let current = read_commits(client, group).await?;
     let mut commits = Vec::new();
-    for (at, offset) in offsets {
-        match present.get(&at) {
+    for (partition, offset) in offsets {
+        match current.get(&partition) {
             Some(_) if offset.is_mirrored => continue,
             Some((old, _)) if *old > offset.commit.0 => tracing::warn!(
-                "group '{}' goes back from offset {old} to {} of {at} at the source",
+                "group '{}' goes back from offset {old} to {} of {partition} at the source",
                 group.id,
                 offset.commit.0
             ),
             _ => {}
         }
-        commits.push((at, offset.commit));
+        commits.push((partition, offset.commit));
     }
     if commits.is_empty() {
         return Ok(());
     }
     let outcomes = if is_share(group) {
-        let starts = commits.into_iter().map(|(at, (start, _))| (at, start));
+        let starts = commits.into_iter().map(|(partition, (start, _))| (partition, start));
         client.set_share_starts(&group.id, starts.collect()).await?
     } else {
         client.commit(&group.id, None, commits).await?

@@ -1,4 +1,4 @@
-//! What the writer of a partition and the reports to its leader share.
+//! The state that a partition's writer shares with the task that reports to its leader.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,40 +12,46 @@ use tokio::time::Instant;
 use super::hold::Hold;
 use crate::Error;
 
-/// Beyond so many, the newest takes in later ends, which overstates the lag.
-const SEEN_ENDS_MAX: usize = 32;
-/// A partition that is behind and has written nothing for so long is not reported as running.
+/// The maximum number of log ends that are tracked for the lag. Beyond it, the newest entry absorbs
+/// later ends, which overstates the lag.
+const SEEN_ENDS_MAX/*>PENDING_ENDS_MAX*/: usize = 32;
+/// The time without a write after which a lagging partition is no longer reported as running.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
-pub(super) struct Partition {
-    pub at: TopicPartition,
-    /// Each accepted report wakes the writer.
-    pub reported: Notify,
+/// A partition that is mirrored back to Kafka. Its writer and the reporting task share it.
+pub(super) struct Partition/*>ReversePartition*/ {
+    pub at/*>id*/: TopicPartition,
+    /// Wakes the writer after each accepted report, and when it has more work.
+    pub reported/*>wake_writer*/: Notify,
     state: Mutex<State>,
 }
 
-/// Lets the writer work.
-pub(super) struct Grant {
+/// The permission for one turn of a partition's writer, with the state that the turn needs.
+pub(super) struct Grant/*>WriteGrant*/ {
     pub topic: Arc<MirroredTopic>,
-    /// Another value is another hold.
-    pub since: Instant,
+    /// The start of the lease. A different value means that the lease was interrupted.
+    pub since/*>lease_start*/: Instant,
     pub promotion_offset: Offset,
+    /// The start and end of corelog's log, as of the last accepted report.
     pub ends: MirrorEnds,
 }
 
-struct State {
+/// The mutable state of a partition that is mirrored back to Kafka.
+struct State/*>ReverseState*/ {
     topic: Arc<MirroredTopic>,
-    held: Option<(Hold, MirrorEnds)>,
+    /// The lease and corelog's log bounds, if the last report was accepted.
+    held/*>lease*/: Option<(Hold, MirrorEnds)>,
     promotion_offset: Option<Offset>,
-    /// The ends of corelog that have not gone back, and when each was first seen.
-    seen: VecDeque<(Offset, Instant)>,
+    /// The log ends of corelog that Kafka has not reached, each with the time it was first seen.
+    seen/*>pending_ends*/: VecDeque<(Offset, Instant)>,
+    /// The next report, without its lag. Its `source_end` is Kafka's verified log end.
     report: MirrorReport,
-    /// When Kafka's end last moved.
+    /// The time at which Kafka's log end last moved.
     advanced_at: Instant,
 }
 
 impl Partition {
-    pub(super) fn new(at: TopicPartition, topic: Arc<MirroredTopic>) -> Self {
+    pub(super) fn new(id: TopicPartition, topic: Arc<MirroredTopic>) -> Self {
         let mut state = State {
             topic,
             held: None,
@@ -56,7 +62,7 @@ impl Partition {
         };
         state.doubt();
         Self {
-            at,
+            at: id,
             reported: Notify::new(),
             state: Mutex::new(state),
         }
@@ -82,18 +88,20 @@ impl Partition {
         self.state().promotion_offset = Some(offset);
     }
 
-    pub(super) fn grant(&self) -> Option<Grant> {
+    /// Returns the permission to write, if the lease is valid and the promotion offset is known.
+    pub(super) fn grant/*>write_grant*/(&self) -> Option<Grant> {
         let state = self.state();
-        let (hold, ends) = state.held?;
+        let (lease, ends) = state.held?;
         Some(Grant {
             topic: Arc::clone(&state.topic),
-            since: hold.exclusive_since(Instant::now())?,
+            since: lease.exclusive_since(Instant::now())?,
             promotion_offset: state.promotion_offset?,
             ends,
         })
     }
 
-    pub(super) fn report(&self) -> MirrorAppend {
+    /// Builds the MirrorAppend part that reports this partition's state and lag.
+    pub(super) fn report/*>build_report*/(&self) -> MirrorAppend {
         let mut state = self.state();
         let mut report = state.report.clone();
         let written = report.source_end.or(state.promotion_offset);
@@ -125,28 +133,30 @@ impl Partition {
         }
     }
 
-    /// Takes the outcome of a report: None if it was refused or not answered.
-    pub(super) fn hear(&self, sent: Instant, ends: Option<MirrorEnds>) {
+    /// Renews the lease and wakes the writer after an accepted report. If the report was refused or
+    /// got no response, `ends` is `None` and the lease ends.
+    pub(super) fn hear/*>handle_report_outcome*/(&self, sent_at: Instant, ends: Option<MirrorEnds>) {
         let mut state = self.state();
-        let before = state.held.take().map(|(hold, _)| hold);
+        let previous = state.held.take().map(|(lease, _)| lease);
         let Some(ends) = ends else {
             state.forget_end();
             return;
         };
-        let hold = Hold::renewed(before, sent, sent.elapsed());
-        if hold.exclusive_since(Instant::now()).is_none() {
+        let lease = Hold::renewed(previous, sent_at, sent_at.elapsed());
+        if lease.exclusive_since(Instant::now()).is_none() {
             state.forget_end();
         }
-        state.held = Some((hold, ends));
+        state.held = Some((lease, ends));
         let is_full = state.seen.len() == SEEN_ENDS_MAX;
         match state.seen.back_mut() {
             Some((last, _)) if is_full || *last >= ends.end => *last = ends.end,
-            _ => state.seen.push_back((ends.end, sent)),
+            _ => state.seen.push_back((ends.end, sent_at)),
         }
         self.reported.notify_one();
     }
 
-    pub(super) fn set_equal(&self, end: Offset) {
+    /// Reports the partition as running, with both logs equal up to `end`.
+    pub(super) fn set_equal/*>mark_equal*/(&self, end: Offset) {
         let mut state = self.state();
         if state.report.source_end != Some(end) {
             state.advanced_at = Instant::now();
@@ -157,39 +167,41 @@ impl Partition {
         };
     }
 
-    pub(super) fn doubt(&self) {
+    /// Stops reporting the partition as running until the logs are found equal again.
+    pub(super) fn doubt/*>mark_unverified*/(&self) {
         self.state().doubt();
     }
 
     /// Reports a failure, and logs it if it is new. `cluster_id` is corelog's.
-    pub(super) fn set_trouble(
+    pub(super) fn set_trouble/*>report_failure*/(
         &self,
-        trouble: CopyState,
+        new_state: CopyState,
         cause: MirrorCause,
         error: &Error,
         cluster_id: &str,
     ) {
         let mut state = self.state();
-        state.report.state = trouble;
+        state.report.state = new_state;
         state.report.cause = cause;
         let message = error.to_string();
         if state.report.message != message {
             state.report.message = message;
             let text = state.report.explain(state.topic.target.role, cluster_id);
-            tracing::warn!("the way back of {} is {}: {text}", self.at, trouble.name());
+            tracing::warn!("the way back of {} is {}: {text}", self.at, new_state.name());
         }
     }
 }
 
 impl State {
     /// Stops reporting Kafka's end, which another process may have moved.
-    fn forget_end(&mut self) {
+    fn forget_end/*>clear_source_end*/(&mut self) {
         self.report.source_end = None;
         self.doubt();
     }
 
-    /// Only logs that were found equal are reported as running. An earlier error says more, so it stays.
-    fn doubt(&mut self) {
+    /// Changes the reported state from running to retrying, because the logs are not known to be
+    /// equal. An earlier error is more informative, so it stays.
+    fn doubt/*>mark_unverified*/(&mut self) {
         if self.report.state == CopyState::Running {
             self.report.state = CopyState::Retrying;
             self.report.message =

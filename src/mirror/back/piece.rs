@@ -1,7 +1,8 @@
-//! Turns corelog's batches into writes that Kafka takes.
+//! Converts corelog's batches into writes that Kafka accepts.
 //!
-//! Kafka takes one batch per partition and request, so neighbouring records are joined into new batches. These keep the
-//! codec, and lose the flags for transactions, append time and delete horizons.
+//! Kafka accepts one batch per partition and request, so neighbouring records are merged into new
+//! batches. These keep the codec, and lose the flags for transactions, append time and delete
+//! horizons.
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::Offset;
@@ -9,42 +10,48 @@ use corelog_record::{BatchBuilder, Codec, Error, ProducerState, record_bytes_max
 
 use super::history::Fetched;
 
-pub(super) const MARKERS_MAX: u32 = 128;
-/// Before compression. A single record may be larger.
+/// The maximum number of abort markers in one write.
+pub(super) const MARKERS_MAX/*>MARKERS_PER_REQUEST_MAX*/: u32 = 128;
+/// The maximum uncompressed size of a batch for Kafka. A single record may be larger.
 pub(super) const BATCH_BYTES_MAX: usize = 512 << 10;
 
-/// One request, for consecutive offsets of corelog.
+/// One request to Kafka that covers consecutive offsets of corelog: a batch of records, or abort
+/// markers in place of markers and aborted records.
 #[derive(Clone, Debug)]
-pub(super) struct Piece {
-    pub base: Offset,
-    pub count: u32,
-    /// None for abort markers.
+pub(super) struct Piece/*>KafkaWrite*/ {
+    pub base/*>base_offset*/: Offset,
+    pub count/*>offset_count*/: u32,
+    /// The encoded records, or `None` for abort markers.
     batch: Option<BytesMut>,
 }
 
 impl Piece {
+    /// Returns the offset after the last one of this write.
     pub(super) fn end(&self) -> Offset {
         self.base.plus(self.count.into())
     }
 
-    /// The batch under this producer, whose sequence moves on. None for markers, which take no sequence.
-    pub(super) fn stamped(&self, producer: &mut ProducerState) -> Option<Bytes> {
+    /// Returns the batch stamped with this producer, and advances its sequence. Returns `None` for
+    /// markers, which use no sequence.
+    pub(super) fn stamped/*>stamp_batch*/(&self, producer: &mut ProducerState) -> Option<Bytes> {
         let mut batch = self.batch.clone()?;
         stamp_producer(&mut batch, *producer);
+        // Kafka's sequences wrap from `i32::MAX` to 0.
         producer.base_sequence =
             producer.base_sequence.wrapping_add_unsigned(self.count) & i32::MAX;
         Some(batch.freeze())
     }
 }
 
-/// The pieces, and the offset of the next fetch. Compaction shows as a gap before, between or after them.
-pub(super) fn pieces(fetched: &Fetched, bytes_max: usize) -> Result<(Vec<Piece>, Offset), Error> {
-    let mut done = Vec::new();
-    let mut open: Option<Draft> = None;
+/// Converts fetched offsets into writes, and returns them with the offset of the next fetch.
+/// Compacted offsets show as gaps before, between or after the writes.
+pub(super) fn pieces/*>build_writes*/(fetched: &Fetched, bytes_max: usize) -> Result<(Vec<Piece>, Offset), Error> {
+    let mut writes = Vec::new();
+    let mut current: Option<Draft> = None;
     let next = fetched.walk(|header, offset, record| {
         let codec = record.map(|_| header.attributes.codec()).transpose()?;
         let headers: Vec<_> = record.iter().flat_map(|record| record.headers()).collect();
-        let ended = open.take_if(|draft| {
+        let finished = current.take_if(|draft| {
             let is_full = record.map_or(draft.count == MARKERS_MAX, |record| {
                 draft.builder.uncompressed_bytes()
                     + record_bytes_max(record.key, record.value, &headers)
@@ -52,8 +59,8 @@ pub(super) fn pieces(fetched: &Fetched, bytes_max: usize) -> Result<(Vec<Piece>,
             });
             is_full || draft.codec != codec || draft.base.plus(draft.count.into()) != offset
         });
-        done.extend(ended.map(Draft::finish));
-        let draft = open.get_or_insert_with(|| Draft {
+        writes.extend(finished.map(Draft::finish));
+        let draft = current.get_or_insert_with(|| Draft {
             base: offset,
             count: 0,
             codec,
@@ -66,14 +73,15 @@ pub(super) fn pieces(fetched: &Fetched, bytes_max: usize) -> Result<(Vec<Piece>,
                 .push(record.timestamp, record.key, record.value, &headers)
         })
     })?;
-    done.extend(open.map(Draft::finish));
-    Ok((done, next))
+    writes.extend(current.map(Draft::finish));
+    Ok((writes, next))
 }
 
-struct Draft {
-    base: Offset,
-    count: u32,
-    /// None for markers.
+/// A write that is still collecting consecutive offsets.
+struct Draft/*>KafkaWriteBuilder*/ {
+    base/*>base_offset*/: Offset,
+    count/*>offset_count*/: u32,
+    /// The compression of the records, or `None` for markers.
     codec: Option<Codec>,
     builder: BatchBuilder,
 }

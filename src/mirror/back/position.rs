@@ -1,4 +1,4 @@
-//! What a process knows of the end of Kafka's log.
+//! Tracks the end of Kafka's log, to decide when it is safe to write.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -7,48 +7,55 @@ use corelog_base::{Offset, ProducerEpoch};
 use corelog_record::ProducerState;
 use tokio::time::Instant;
 
-/// A leader that has answered for this long is taken to have no earlier write in its queues.
-pub(super) const REST: Duration = Duration::from_secs(2);
+/// The time for which a leader must report the same log end, before it is assumed to have no
+/// earlier write in its queues.
+pub(super) const REST/*>QUIET_PERIOD*/: Duration = Duration::from_secs(2);
 
+/// A writer's knowledge of where a Kafka partition's log ends.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) enum Position {
-    /// After a start, a new hold, and each error.
+pub(super) enum Position/*>KafkaLogEnd*/ {
+    /// The state after a start, a new lease, and each error.
     #[default]
     Unknown,
-    Resting {
+    /// The log has had this committed end since that time, but an earlier write may still arrive.
+    Resting/*>Stabilizing*/ {
         end: Offset,
         since: Instant,
     },
-    /// The logs are equal up to this end, and no write is under way.
+    /// The logs are equal up to this end, and no write is in flight.
     Equal(Offset),
 }
 
 impl Position {
-    pub(super) fn equal(self) -> Option<Offset> {
+    /// Returns the offset up to which the logs are known to be equal, if any.
+    pub(super) fn equal/*>verified_end*/(self) -> Option<Offset> {
         match self {
             Self::Equal(end) => Some(end),
             _ => None,
         }
     }
 
-    /// Takes the offsets above Kafka's high watermark, and the time from the question to its answer. Returns an end that
-    /// has rested, at which the caller compares the logs. Uncommitted offsets may yet be truncated, so they never rest.
+    /// Updates the state from the offsets above Kafka's high watermark. `round_trip` is the time
+    /// from the request to its response.
+    ///
+    /// Returns the log end once it has been unchanged for the quiet period. The caller then
+    /// compares the logs. Uncommitted offsets may yet be truncated, so they reset the state.
     pub(super) fn observe(
         &mut self,
         uncommitted: &Range<Offset>,
-        during: Range<Instant>,
+        round_trip: Range<Instant>,
     ) -> Option<Offset> {
-        let seen = uncommitted.end;
+        let log_end = uncommitted.end;
         match *self {
-            _ if uncommitted.start != seen => *self = Self::Unknown,
-            Self::Equal(end) if end == seen => {}
-            Self::Resting { end, since } if end == seen => {
-                return (during.start >= since + REST).then_some(end);
+            _ if uncommitted.start != log_end => *self = Self::Unknown,
+            Self::Equal(end) if end == log_end => {}
+            Self::Resting { end, since } if end == log_end => {
+                return (round_trip.start >= since + REST).then_some(end);
             }
             _ => {
                 *self = Self::Resting {
-                    end: seen,
-                    since: during.end,
+                    end: log_end,
+                    since: round_trip.end,
                 }
             }
         }
@@ -56,15 +63,16 @@ impl Position {
     }
 }
 
-/// The next epoch of the producer in Kafka's last batch, or else of this process's own. After its first write, Kafka
-/// refuses whatever comes late from an earlier one. None if a new producer id is needed.
+/// Returns the next epoch of the producer in Kafka's last batch (`logged`), or else of this
+/// process's `current` one. After its first write, Kafka refuses late requests of earlier epochs.
+/// Returns `None` if a new producer id is needed.
 pub(super) fn next_producer(
     logged: Option<ProducerState>,
-    own: ProducerState,
+    current: ProducerState,
 ) -> Option<ProducerState> {
     let last = logged
-        .filter(|logged| logged.id != own.id || logged.epoch.0 > own.epoch.0)
-        .unwrap_or(own);
+        .filter(|logged| logged.id != current.id || logged.epoch.0 > current.epoch.0)
+        .unwrap_or(current);
     // Kafka reserves the largest epoch for its coordinators.
     (last.id.0 >= 0 && last.epoch.0 < i16::MAX - 1).then(|| ProducerState {
         id: last.id,

@@ -12,31 +12,35 @@ use crate::{Error, Kind, Sides};
 
 const FETCH_BYTES_MAX: u32 = 1 << 20;
 
-pub(super) struct Reader<'a> {
+/// Reads the offsets and records of one partition, at the source or the destination.
+pub(super) struct Reader/*>PartitionReader*/<'a> {
     client: &'a Client,
-    at: &'a TopicPartition,
+    at/*>partition*/: &'a TopicPartition,
     isolation: Isolation,
+    /// The cluster's name in messages.
     side: &'static str,
-    /// Also reads the deleted records that corelog holds for the way back.
+    /// Whether fetches include the deleted records that corelog holds for reverse mirroring.
     reads_held: bool,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn destination(sides: &'a Sides, at: &'a TopicPartition) -> Self {
+    /// Creates a `read_committed` reader of the destination.
+    pub(super) fn destination(sides: &'a Sides, partition: &'a TopicPartition) -> Self {
         Self {
             client: &sides.destination,
-            at,
+            at: partition,
             isolation: Isolation::Committed,
             side: "destination",
             reads_held: false,
         }
     }
 
-    /// The way back opens no transaction, and that of another producer must not hide its records.
-    pub(super) fn source(sides: &'a Sides, at: &'a TopicPartition) -> Self {
+    /// Creates a `read_uncommitted` reader of the source. Reverse mirroring opens no transaction,
+    /// and that of another producer must not hide its records.
+    pub(super) fn source(sides: &'a Sides, partition: &'a TopicPartition) -> Self {
         Self {
             client: &sides.source,
-            at,
+            at: partition,
             isolation: Isolation::Uncommitted,
             side: "source",
             reads_held: false,
@@ -59,13 +63,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) async fn start(&self) -> Result<Offset, Error> {
+    pub(super) async fn start/*>log_start*/(&self) -> Result<Offset, Error> {
         self.offset(OffsetAt::Earliest, Isolation::Uncommitted)
             .await
     }
 
-    /// The high watermark.
-    pub(super) async fn end(&self) -> Result<Offset, Error> {
+    pub(super) async fn end/*>high_watermark*/(&self) -> Result<Offset, Error> {
         self.offset(OffsetAt::Latest, Isolation::Uncommitted).await
     }
 
@@ -73,33 +76,35 @@ impl<'a> Reader<'a> {
         self.offset(OffsetAt::Latest, Isolation::Committed).await
     }
 
-    /// The pieces of one fetch, and the offset of the next fetch.
-    pub(super) async fn pieces(
+    /// Fetches once, and returns the writes for Kafka and the offset of the next fetch.
+    pub(super) async fn pieces/*>fetch_writes*/(
         &self,
-        wanted: Range<Offset>,
+        offsets: Range<Offset>,
         bytes_max: usize,
     ) -> Result<(Vec<Piece>, Offset), Error> {
-        let fetched = self.fetch(wanted).await?;
+        let fetched = self.fetch(offsets).await?;
         pieces(&fetched, bytes_max).map_err(|error| self.failed(error.into()))
     }
 
-    pub(super) async fn history(&self, mut wanted: Range<Offset>) -> Result<History, Error> {
-        let mut history = History::default();
-        while !wanted.is_empty() {
-            let fetched = self.fetch(wanted.clone()).await?;
-            let next = history
+    /// Fetches all of these offsets, and returns the digests of their records.
+    pub(super) async fn history/*>read_digest*/(&self, mut offsets: Range<Offset>) -> Result<History, Error> {
+        let mut digest = History::default();
+        while !offsets.is_empty() {
+            let fetched = self.fetch(offsets.clone()).await?;
+            let next = digest
                 .add(&fetched)
                 .map_err(|error| self.failed(error.into()))?;
-            if next == wanted.start {
+            if next == offsets.start {
                 return Err(self.stalled(next));
             }
-            wanted.start = next;
+            offsets.start = next;
         }
-        Ok(history)
+        Ok(digest)
     }
 
-    /// An empty answer proves no gap: a quota or an open transaction causes one too.
-    pub(super) fn stalled(&self, offset: Offset) -> Error {
+    /// Returns the error for a fetch that delivered nothing. An empty response doesn't prove a gap:
+    /// a quota or an open transaction causes one too.
+    pub(super) fn stalled/*>no_progress_error*/(&self, offset: Offset) -> Error {
         Error::new(
             Kind::TimedOut,
             format!(
@@ -109,16 +114,16 @@ impl<'a> Reader<'a> {
         )
     }
 
-    /// Passes over what retention has deleted.
-    async fn fetch(&self, mut wanted: Range<Offset>) -> Result<Fetched, Error> {
+    /// Fetches from the start of the range, or from the log start if retention has passed it.
+    async fn fetch(&self, mut offsets: Range<Offset>) -> Result<Fetched, Error> {
         loop {
             let fetched = if self.reads_held {
                 self.client
-                    .fetch_raw_for_way_back(self.at, wanted.start, self.isolation, FETCH_BYTES_MAX)
+                    .fetch_raw_for_way_back(self.at, offsets.start, self.isolation, FETCH_BYTES_MAX)
                     .await
             } else {
                 self.client
-                    .fetch_raw(self.at, wanted.start, self.isolation, FETCH_BYTES_MAX)
+                    .fetch_raw(self.at, offsets.start, self.isolation, FETCH_BYTES_MAX)
                     .await
             };
             match fetched {
@@ -126,41 +131,42 @@ impl<'a> Reader<'a> {
                     return Ok(Fetched {
                         batches: raw.batches,
                         aborted: raw.aborted,
-                        wanted,
+                        wanted: offsets,
                     });
                 }
                 Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
                     let start = self.start().await?;
-                    if start <= wanted.start {
+                    if start <= offsets.start {
                         return Err(self.failed(error));
                     }
-                    wanted.start = start;
+                    offsets.start = start;
                 }
                 Err(error) => return Err(self.failed(error)),
             }
         }
     }
 
-    async fn offset(&self, which: OffsetAt, isolation: Isolation) -> Result<Offset, Error> {
-        let mut found = self
+    /// Requests one offset of the partition with ListOffsets.
+    async fn offset/*>list_offset*/(&self, spec: OffsetAt, isolation: Isolation) -> Result<Offset, Error> {
+        let mut listed = self
             .client
-            .list_offsets(vec![(self.at.clone(), which)], isolation)
+            .list_offsets(vec![(self.at.clone(), spec)], isolation)
             .await;
-        let found = found
+        let listed = listed
             .pop()
-            .map(|(_, found)| found)
+            .map(|(_, listed)| listed)
             .transpose()
             .map_err(|error| self.failed(error))?;
-        let none = || {
+        let missing = || {
             Error::new(
                 Kind::TimedOut,
-                format!("the {} names no offset of {}", self.side, self.at),
+                format!("the {} returned no offset for {}", self.side, self.at),
             )
         };
-        found.and_then(|found| found.offset).ok_or_else(none)
+        listed.and_then(|listed| listed.offset).ok_or_else(missing)
     }
 
-    fn failed(&self, error: ClientError) -> Error {
+    fn failed/*>read_error*/(&self, error: ClientError) -> Error {
         Error::of(error, format!("read from the {}", self.side))
     }
 }

@@ -18,20 +18,23 @@ use super::position::{Position, next_producer};
 use super::reader::Reader;
 use crate::{Error, Kind, Sides};
 
-/// So many partitions work at a time, each with one fetch in memory and its own connections to Kafka.
-const TURNS_MAX: usize = 16;
-/// After this time a partition lets the others work.
+/// The maximum number of writers that work at once, each with one fetch in memory and its own
+/// connections to Kafka.
+const TURNS_MAX/*>ACTIVE_WRITERS_MAX*/: usize = 16;
+/// The time after which a writer yields its turn to other partitions.
 const TURN_TIME_MAX: Duration = Duration::from_secs(1);
-/// An idle partition looks this often whether somebody else has written to Kafka.
-const IDLE_LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Markers all look alike, so a comparison reaches back beyond one request of them.
+/// The interval at which an idle writer checks whether somebody else has written to Kafka.
+const IDLE_LOOK_EVERY/*>IDLE_CHECK_INTERVAL*/: Duration = Duration::from_secs(10);
+/// The number of trailing offsets that are compared before writing resumes. Markers are
+/// indistinguishable, so this exceeds one request of them.
 const COMPARED_OFFSETS: i64 = 2 * MARKERS_MAX as i64;
 
-/// What all writers share.
-pub(super) struct Turns {
+/// The permits and connections that the writers of all partitions use in turns.
+pub(super) struct Turns/*>WriterPool*/ {
     sides: Sides,
     permits: Semaphore,
-    idle: Mutex<Vec<Leaders>>,
+    /// The sets of connections that no writer is using.
+    idle/*>idle_connections*/: Mutex<Vec<Leaders>>,
 }
 
 impl Turns {
@@ -44,21 +47,25 @@ impl Turns {
     }
 }
 
-pub(super) struct Writer {
-    turns: Arc<Turns>,
+/// The task that writes one partition's records back to Kafka, at equal offsets.
+pub(super) struct Writer/*>PartitionWriter*/ {
+    turns/*>pool*/: Arc<Turns>,
     partition: Arc<Partition>,
-    /// The hold under which the position was found.
-    held_since: Option<Instant>,
+    /// The start of the lease under which `position` was determined.
+    held_since/*>lease_start*/: Option<Instant>,
     position: Position,
     producer: ProducerState,
+    /// The limit on a batch's uncompressed size. It is halved when Kafka refuses a batch as too
+    /// large.
     batch_bytes_max: usize,
-    looked: Instant,
+    /// The time at which Kafka's log end was last requested.
+    looked/*>end_checked_at*/: Instant,
 }
 
 impl Writer {
-    pub(super) fn new(turns: Arc<Turns>, partition: Arc<Partition>) -> Self {
+    pub(super) fn new(pool: Arc<Turns>, partition: Arc<Partition>) -> Self {
         Self {
-            turns,
+            turns: pool,
             partition,
             held_since: None,
             position: Position::Unknown,
@@ -68,16 +75,18 @@ impl Writer {
         }
     }
 
-    /// Ends when the offsets can no longer be equal, which a turn says by `Kind::Refused`.
+    /// Takes a turn whenever there is work. Ends when the offsets can no longer be equal, which a
+    /// turn signals by a `Refused` error.
     pub(super) async fn run(mut self) {
-        let turns = Arc::clone(&self.turns);
-        let cluster_id = &turns.sides.destination_cluster;
+        let pool = Arc::clone(&self.turns);
+        let cluster_id = &pool.sides.destination_cluster;
         loop {
             self.partition.reported.notified().await;
-            let _permit = turns.permits.acquire().await;
+            let _permit = pool.permits.acquire().await;
             let Some(grant) = self.partition.grant() else {
                 continue;
             };
+            // Another process may have written between two leases.
             if self.held_since.replace(grant.since) != Some(grant.since) {
                 self.position = Position::Unknown;
             }
@@ -86,17 +95,17 @@ impl Writer {
             {
                 continue;
             }
-            let mut leaders = turns.idle.lock().await.pop().unwrap_or_default();
+            let mut leaders = pool.idle.lock().await.pop().unwrap_or_default();
             // The box keeps the tasks of waiting partitions small.
-            let outcome = Box::pin(self.turn(&turns.sides, &mut leaders, &grant)).await;
-            turns.idle.lock().await.push(leaders);
+            let outcome = Box::pin(self.turn(&pool.sides, &mut leaders, &grant)).await;
+            pool.idle.lock().await.push(leaders);
             match outcome {
                 Ok(()) if self.position.equal().is_none() => self.partition.doubt(),
                 Ok(()) => {}
                 Err(error) if matches!(error.kind, Kind::Refused) => {
-                    let cause = match check_not_replaced(&turns.sides.source, &grant.topic) {
+                    let cause = match check_not_replaced(&pool.sides.source, &grant.topic) {
                         Ok(()) => MirrorCause::UnequalOffsets,
-                        // Even new offsets don't lead back to another topic.
+                        // Not even --new-offsets can fail back to a recreated topic.
                         Err(_) => MirrorCause::Other,
                     };
                     self.partition
@@ -116,39 +125,41 @@ impl Writer {
         }
     }
 
-    /// The grant is older than the look at Kafka's end, and nothing beyond the grant's end is written. So a process that
-    /// has missed a failback never sends Kafka's own records back to it.
-    async fn turn(
+    /// Fetches once from corelog, verifies Kafka's log end, and writes until the turn's time is up.
+    ///
+    /// The grant predates the check of Kafka's end, and nothing beyond the grant's end is written.
+    /// So a process that has missed a failback never sends Kafka's own records back to it.
+    async fn turn/*>take_turn*/(
         &mut self,
         sides: &Sides,
         leaders: &mut Leaders,
         grant: &Grant,
     ) -> Result<(), Error> {
-        let at = self.partition.at.clone();
+        let partition = self.partition.at.clone();
         check_not_replaced(&sides.source, &grant.topic)?;
-        if sides.source.known_leader(&at).is_err() {
+        if sides.source.known_leader(&partition).is_err() {
             add_partitions(&sides.source, &grant.topic).await?;
         }
         // The whole turn uses one connection: another leader may have another end.
-        let leader = leaders.of(&sides.source, &at).await?;
-        let (pieces, next) = match self.position.equal() {
+        let leader = leaders.of(&sides.source, &partition).await?;
+        let (writes, next) = match self.position.equal() {
             Some(end) if end < grant.ends.log_start => return Err(missing(end)),
             Some(end) if end < grant.ends.end => {
-                let reader = Reader::destination(sides, &at).with_held_records();
+                let reader = Reader::destination(sides, &partition).with_held_records();
                 reader
                     .pieces(end..grant.ends.end, self.batch_bytes_max)
                     .await?
             }
             _ => (Vec::new(), Offset(0)),
         };
-        if let Some(rested) = self.look(&leader).await? {
-            return self.resume(sides, grant, rested).await;
+        if let Some(stable_end) = self.look(&leader).await? {
+            return self.resume(sides, grant, stable_end).await;
         }
         let started = Instant::now();
-        let mut pieces = pieces.into_iter();
+        let mut writes = writes.into_iter();
         while let Some(end) = self.position.equal() {
-            let piece = match pieces.next() {
-                Some(piece) if piece.base == end => piece,
+            let write = match writes.next() {
+                Some(write) if write.base == end => write,
                 None if next <= end => {
                     self.partition.set_equal(end);
                     break;
@@ -156,18 +167,18 @@ impl Writer {
                 _ => return Err(missing(end)),
             };
             leader.unthrottled().await;
-            // Writes name the topic, and that wait may have been long.
+            // Writes address the topic by name, and the throttling may have lasted long.
             check_not_replaced(&sides.source, &grant.topic)?;
-            if self.partition.grant().map(|now| now.since) != Some(grant.since) {
+            if self.partition.grant().map(|current| current.since) != Some(grant.since) {
                 break;
             }
-            self.write(&leader, &piece).await?;
+            self.write(&leader, &write).await?;
             // There may be more to do, so the next turn waits for no report.
             self.partition.reported.notify_one();
-            if self.position.equal() != Some(piece.end()) {
+            if self.position.equal() != Some(write.end()) {
                 break;
             }
-            self.partition.set_equal(piece.end());
+            self.partition.set_equal(write.end());
             if started.elapsed() > TURN_TIME_MAX {
                 break;
             }
@@ -175,7 +186,9 @@ impl Writer {
         Ok(())
     }
 
-    async fn look(&mut self, leader: &Connection) -> Result<Option<Offset>, Error> {
+    /// Requests Kafka's log end, and updates the position. Returns the end if it has become stable,
+    /// and the logs must be compared there.
+    async fn look/*>observe_log_end*/(&mut self, leader: &Connection) -> Result<Option<Offset>, Error> {
         self.looked = Instant::now();
         let uncommitted = leader
             .uncommitted_offsets(&self.partition.at)
@@ -186,36 +199,37 @@ impl Writer {
             .observe(&uncommitted, self.looked..Instant::now()))
     }
 
-    /// Goes on at Kafka's end, if the records before that end are corelog's.
+    /// Resumes at Kafka's log end with a new producer epoch. Fails with `Refused` unless the last
+    /// records before that end equal corelog's.
     async fn resume(&mut self, sides: &Sides, grant: &Grant, end: Offset) -> Result<(), Error> {
-        let at = &self.partition.at;
-        let promoted = grant.promotion_offset;
-        let ours = Reader::destination(sides, at).with_held_records();
-        let theirs = Reader::source(sides, at);
-        if end < promoted {
+        let partition = &self.partition.at;
+        let promotion_offset = grant.promotion_offset;
+        let destination = Reader::destination(sides, partition).with_held_records();
+        let source = Reader::source(sides, partition);
+        if end < promotion_offset {
             return Err(unequal(&format!(
-                "the source ends at offset {end}, before the promotion offset {promoted}"
+                "the source ends at offset {end}, before the promotion offset {promotion_offset}"
             )));
         }
         // The grant's end may be older than the last write of another process.
-        if end > grant.ends.end && end > ours.end().await? {
+        if end > grant.ends.end && end > destination.end().await? {
             return Err(unequal(&format!(
                 "somebody else has written to the source, which ends at offset {end}"
             )));
         }
-        let compared = end.plus(-COMPARED_OFFSETS).max(promoted)..end;
-        let history = theirs.history(compared.clone()).await?;
-        if let Some(offset) = ours
+        let compared = end.plus(-COMPARED_OFFSETS).max(promotion_offset)..end;
+        let source_digest = source.history(compared.clone()).await?;
+        if let Some(offset) = destination
             .history(compared)
             .await?
-            .compare(&history)
+            .compare(&source_digest)
             .first_difference
         {
             return Err(unequal(&format!(
                 "the source has another record at offset {offset}"
             )));
         }
-        self.producer = match next_producer(history.last_producer, self.producer) {
+        self.producer = match next_producer(source_digest.last_producer, self.producer) {
             Some(producer) => producer,
             None => sides.source.init_producer().await.map_err(at_kafka)?,
         };
@@ -227,42 +241,47 @@ impl Writer {
         Ok(())
     }
 
-    async fn write(&mut self, leader: &Connection, piece: &Piece) -> Result<(), Error> {
-        let at = &self.partition.at;
+    /// Sends one write, and verifies its offsets. If the batch is too large, it only halves the
+    /// limit.
+    async fn write(&mut self, leader: &Connection, write: &Piece) -> Result<(), Error> {
+        let partition = &self.partition.at;
         let mut producer = self.producer;
-        let Some(batch) = piece.stamped(&mut producer) else {
+        let Some(batch) = write.stamped(&mut producer) else {
             leader
-                .write_abort_markers(at, producer, piece.count)
+                .write_abort_markers(partition, producer, write.count)
                 .await
                 .map_err(at_kafka)?;
-            // The answer names no offset.
-            self.position = Position::Equal(piece.end());
+            // The response has no offset, so verify the log end.
+            self.position = Position::Equal(write.end());
             return self.look(leader).await.map(drop);
         };
-        match leader.produce_raw(at, batch).await.map_err(at_kafka) {
-            Ok(base) if base == piece.base => {
-                (self.position, self.producer) = (Position::Equal(piece.end()), producer)
+        match leader.produce_raw(partition, batch).await.map_err(at_kafka) {
+            Ok(base) if base == write.base => {
+                self.position = Position::Equal(write.end());
+                self.producer = producer;
             }
             Ok(base) => {
                 return Err(unequal(&format!(
                     "the source has stored offset {} at offset {base}",
-                    piece.base
+                    write.base
                 )));
             }
-            Err(error) if wants_smaller(&error, piece) => self.batch_bytes_max /= 2,
+            Err(error) if wants_smaller(&error, write) => self.batch_bytes_max /= 2,
             Err(error) => return Err(error),
         }
         Ok(())
     }
 }
 
-fn missing(offset: Offset) -> Error {
+/// Returns the error for an offset that corelog removed before it was mirrored back.
+fn missing/*>missing_offset_error*/(offset: Offset) -> Error {
     unequal(&format!(
         "offset {offset} was deleted or compacted before it went back"
     ))
 }
 
-fn unequal(why: &str) -> Error {
-    let message = format!("{why}, so the offsets cannot stay equal");
+/// Returns the `Refused` error that stops a partition's writer.
+fn unequal/*>unequal_offsets_error*/(reason: &str) -> Error {
+    let message = format!("{reason}, so the offsets cannot stay equal");
     Error::new(Kind::Refused, message)
 }

@@ -14,13 +14,15 @@ use super::engine::Side;
 use super::link::{Halt, Queue, Reply, fail, gather};
 use crate::rules::PART_OVERHEAD_BYTES;
 
-const REQUESTS_MAX: usize = 8;
-const PARTS_MAX: usize = 1_000;
-/// A request's last part may exceed it.
+const REQUESTS_MAX/*>IN_FLIGHT_REQUESTS_MAX*/: usize = 8;
+const PARTS_MAX/*>PARTS_PER_REQUEST_MAX*/: usize = 1_000;
+/// The size of batches at which a request takes no more parts. Its last part may exceed this.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
+/// The broker setting that limits the size of a request.
 const LIMIT_SETTING: &str = "socket.request.max.bytes";
 
-type Asked = (MirrorAppend, Reply<MirrorEnds>);
+/// One partition's append or report, with the channel for its outcome.
+type Asked/*>QueuedAppend*/ = (MirrorAppend, Reply<MirrorEnds>);
 
 /// The `socket.request.max.bytes` of the brokers that have closed a connection during an append,
 /// by address. That is how a broker refuses a larger request. Reading the setting needs an ACL
@@ -29,11 +31,13 @@ type Asked = (MirrorAppend, Reply<MirrorEnds>);
 pub(super) struct RequestLimits(Mutex<BTreeMap<String, Option<usize>>>);
 
 impl RequestLimits {
+    /// Returns a broker's limit on the size of a request, if it is known.
     pub(super) fn get(&self, address: &str) -> Option<usize> {
         self.lock().get(address).copied().flatten()
     }
 
-    /// Reads the limit for a new connection, because a restart may have changed it.
+    /// Rereads the limit of a broker that has closed a connection before. This runs for each new
+    /// connection, because a restart may have changed the limit.
     async fn refresh(&self, client: &Client, address: &str) {
         if self.lock().contains_key(address) {
             let limit = read_limit(client, address).await;
@@ -46,18 +50,21 @@ impl RequestLimits {
     }
 }
 
+/// Reads a broker's `socket.request.max.bytes`. Returns `None` on any failure.
 async fn read_limit(client: &Client, address: &str) -> Option<usize> {
-    let known = client.known();
-    let broker = known
+    let metadata = client.known();
+    let broker = metadata
         .brokers
         .values()
-        .find(|one| one.address() == address)?;
+        .find(|broker| broker.address() == address)?;
     let resource = ConfigResource::Broker(broker.node);
     let settings = client.describe_configs(&resource).await.ok()?;
-    let setting = settings.into_iter().find(|one| one.name == LIMIT_SETTING)?;
+    let setting = settings.into_iter().find(|entry| entry.name == LIMIT_SETTING)?;
     setting.value?.parse().ok()
 }
 
+/// Connects to one broker, and sends the queued parts as pipelined MirrorAppend requests. Ends when
+/// the connection or the queue closes.
 pub(super) async fn serve(
     side: Side,
     address: String,
@@ -65,27 +72,27 @@ pub(super) async fn serve(
     limits: Arc<RequestLimits>,
     mut queue: Queue<MirrorAppend, MirrorEnds>,
 ) {
-    let mut asked = Vec::new();
-    if !gather(&mut queue, &mut asked).await {
+    let mut queued = Vec::new();
+    if !gather(&mut queue, &mut queued).await {
         return;
     }
     let connection = match side.client.open(&address).await {
         Ok(connection) => connection,
-        Err(error) => return fail(queue, asked, side.halt(&error)).await,
+        Err(error) => return fail(queue, queued, side.halt(&error)).await,
     };
     limits.refresh(&side.client, &address).await;
     let bytes_max = limits.get(&address).unwrap_or(usize::MAX);
     let mut requests = JoinSet::new();
-    while gather(&mut queue, &mut asked).await && !connection.is_ended() {
+    while gather(&mut queue, &mut queued).await && !connection.is_ended() {
         let request = send(
             side.clone(),
             connection.clone(),
             holder,
             Arc::clone(&limits),
-            next_request(&mut asked, bytes_max),
+            next_request(&mut queued, bytes_max),
         );
-        // The first poll queues the frame, and tasks start in any order. A request that is overtaken all the same, as
-        // under a quota, is refused for its offsets and sent again.
+        // The first poll queues the frame, so do it here: spawned tasks start in any order. A
+        // request that is still overtaken, as under a quota, is refused for its offsets and resent.
         let mut request = Box::pin(unconstrained(request));
         if poll_fn(|context| Poll::Ready(request.as_mut().poll(context).is_pending())).await {
             requests.spawn(request);
@@ -97,32 +104,34 @@ pub(super) async fn serve(
     requests.detach_all();
 }
 
-/// Takes at least one part. Sessions cut each part to fit `bytes_max`, the broker's limit.
-fn next_request(asked: &mut Vec<Asked>, bytes_max: usize) -> Vec<Asked> {
+/// Removes the parts for the next request, at least one. Sessions cut each part to fit `bytes_max`,
+/// the broker's limit.
+fn next_request/*>take_request_parts*/(queued: &mut Vec<Asked>, bytes_max: usize) -> Vec<Asked> {
     let mut count = 0;
     let mut bytes = 0;
-    while count < asked.len().min(PARTS_MAX) && bytes < REQUEST_BYTES_MAX {
-        bytes += batch_bytes(&asked[count].0);
+    while count < queued.len().min(PARTS_MAX) && bytes < REQUEST_BYTES_MAX {
+        bytes += batch_bytes(&queued[count].0);
         if count > 0 && bytes + (count + 1) * PART_OVERHEAD_BYTES > bytes_max {
             break;
         }
         count += 1;
     }
-    asked.drain(..count).collect()
+    queued.drain(..count).collect()
 }
 
 fn batch_bytes(part: &MirrorAppend) -> usize {
     part.batches.iter().map(Bytes::len).sum()
 }
 
+/// Sends one MirrorAppend request, and delivers each part's outcome.
 async fn send(
     side: Side,
     connection: Connection,
     holder: u64,
     limits: Arc<RequestLimits>,
-    asked: Vec<Asked>,
+    queued: Vec<Asked>,
 ) {
-    let (parts, replies): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
+    let (parts, replies): (Vec<_>, Vec<_>) = queued.into_iter().unzip();
     let bytes: usize = parts.iter().map(batch_bytes).sum();
     let outcomes = match connection.mirror_append(holder, &parts).await {
         Ok(outcomes) => outcomes
@@ -130,16 +139,17 @@ async fn send(
             .map(|outcome| outcome.map_err(|error| side.halt(&error)))
             .collect(),
         Err(error) if error.kind == Kind::Disconnected && bytes > 0 => {
+            // The request may have been too large, so the next connection reads the limit.
             limits
                 .lock()
                 .entry(connection.address().to_owned())
                 .or_default();
-            let why = format!(
+            let message = format!(
                 "{}. If that repeats, raise {LIMIT_SETTING} there above {}",
                 side.explain(&error),
                 bytes + parts.len() * PART_OVERHEAD_BYTES
             );
-            vec![Err(Halt::Retry(why)); parts.len()]
+            vec![Err(Halt::Retry(message)); parts.len()]
         }
         Err(error) => vec![Err(side.halt(&error)); parts.len()],
     };

@@ -1,4 +1,4 @@
-//! What the partitions of one direction share.
+//! The broker links and options that all partitions of one direction share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,38 +15,46 @@ use super::appender::{self, RequestLimits};
 use super::fetcher::{self, Budget, FetchLane, Fetched, Want};
 use super::link::{Halt, Link, Links, Pending, look_up};
 
-/// A cluster, and its name for people. The name stays on the way back.
+/// A client, with its cluster's name in messages: "source" or "destination". The name stays the
+/// same in reverse mirroring.
 #[derive(Clone)]
-pub(crate) struct Side {
+pub(crate) struct Side/*>NamedClient*/ {
     pub(crate) client: Client,
     pub(crate) name: &'static str,
 }
 
-pub(crate) struct Engine {
-    pub(super) from: Brokers,
-    pub(super) to: Brokers,
+/// The broker links and options that all partition tasks of one direction share.
+pub(crate) struct Engine/*>MirrorEngine*/ {
+    /// The links to the cluster that records are fetched from.
+    pub(super) from/*>sender*/: Brokers,
+    /// The links to the cluster that records are appended to.
+    pub(super) to/*>receiver*/: Brokers,
+    /// Whether mirrors follow an advanced log start, and settings that retain less data.
     pub(super) follow_deletes: bool,
     pub(super) started: Instant,
 }
 
-/// The links to one cluster. Each method takes the address of the partition's leader, so that a broker that hangs holds up
-/// only its own partitions.
-pub(super) struct Brokers {
+/// The request queues to the brokers of one cluster. There is one per leader and kind of request,
+/// so a broker that hangs delays only its own partitions.
+pub(super) struct Brokers/*>ClusterLinks*/ {
     pub(super) side: Side,
+    /// The id under which this process claims partitions.
     holder: u64,
     budget: Arc<Budget>,
     fetchers: Links<Want, Option<Fetched>>,
+    /// The fetchers with a long wait; see [`FetchLane::Slow`].
     slow_fetchers: Links<Want, Option<Fetched>>,
     request_limits: Arc<RequestLimits>,
-    absences: Links<TopicPartition, ()>,
+    absences/*>absence_checks*/: Links<TopicPartition, ()>,
     appenders: Links<MirrorAppend, MirrorEnds>,
-    standings: Links<TopicPartition, MirrorStanding>,
-    starts: Links<TopicPartition, Offset>,
-    ends: Links<TopicPartition, Offset>,
+    standings/*>status_lookups*/: Links<TopicPartition, MirrorStanding>,
+    starts/*>log_start_lookups*/: Links<TopicPartition, Offset>,
+    ends/*>high_watermark_lookups*/: Links<TopicPartition, Offset>,
 }
 
 impl Side {
-    pub(super) fn halt(&self, error: &Error) -> Halt {
+    /// Converts a client error into the reason for ending a partition's session.
+    pub(super) fn halt/*>session_error*/(&self, error: &Error) -> Halt {
         match error.code() {
             Some(ErrorCode::FENCED_INSTANCE_ID) => Halt::Standby,
             Some(
@@ -56,7 +64,8 @@ impl Side {
         }
     }
 
-    pub(super) fn explain(&self, error: &Error) -> String {
+    /// Formats an error with the cluster's name, and with the permissions that would resolve it.
+    pub(super) fn explain/*>describe_error*/(&self, error: &Error) -> String {
         let remedy = match (error.code(), self.name) {
             (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), "source") => {
                 ". The mirror's user needs Read and DescribeConfigs on the topic, and for the way back Write and AlterConfigs"
@@ -72,31 +81,33 @@ impl Side {
         format!("at the {}: {error}{remedy}", self.name)
     }
 
-    async fn standings(
+    /// Reads the mirroring status of each partition from its leader.
+    async fn standings/*>read_statuses*/(
         self,
         partitions: Vec<TopicPartition>,
     ) -> BTreeMap<TopicPartition, Result<MirrorStanding, Halt>> {
-        let found = self.client.mirror_standings(&partitions).await.into_iter();
-        found
-            .map(|(at, found)| (at, found.map_err(|error| self.halt(&error))))
+        let results = self.client.mirror_standings(&partitions).await.into_iter();
+        results
+            .map(|(partition, result)| (partition, result.map_err(|error| self.halt(&error))))
             .collect()
     }
 
-    async fn absences(
+    /// Requests the topics by name. A partition's result is `Ok` only if it doesn't exist.
+    async fn absences/*>confirm_absences*/(
         self,
         partitions: Vec<TopicPartition>,
     ) -> BTreeMap<TopicPartition, Result<(), Halt>> {
-        let names = BTreeSet::from_iter(partitions.iter().map(|at| at.topic.as_str()));
+        let names = BTreeSet::from_iter(partitions.iter().map(|partition| partition.topic.as_str()));
         let names = Vec::from_iter(names);
-        let answer = self
+        let response = self
             .client
             .metadata_in_turn(TopicFilter::Named(&names))
             .await;
         let side = self.name;
-        let check = |at: &TopicPartition| {
-            let metadata = answer.as_ref().map_err(|error| self.halt(error))?;
-            let topic = metadata.topics.get(&at.topic);
-            match topic.map(|topic| (topic.error, topic.partitions.contains_key(&at.partition))) {
+        let check = |partition: &TopicPartition| {
+            let metadata = response.as_ref().map_err(|error| self.halt(error))?;
+            let topic = metadata.topics.get(&partition.topic);
+            match topic.map(|topic| (topic.error, topic.partitions.contains_key(&partition.partition))) {
                 Some((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::NONE, false)) => Ok(()),
                 Some((ErrorCode::TOPIC_AUTHORIZATION_FAILED, _)) => Err(Halt::Forbidden(format!(
                     "the mirror's user lacks Read on the topic at the {side}"
@@ -106,49 +117,54 @@ impl Side {
         };
         partitions
             .iter()
-            .map(|at| (at.clone(), check(at)))
+            .map(|partition| (partition.clone(), check(partition)))
             .collect()
     }
 
-    async fn offsets(
+    /// Requests one offset of each partition with ListOffsets.
+    async fn offsets/*>list_offsets*/(
         self,
         partitions: Vec<TopicPartition>,
-        which: OffsetAt,
+        spec: OffsetAt,
     ) -> BTreeMap<TopicPartition, Result<Offset, Halt>> {
-        let items = partitions.into_iter().map(|at| (at, which)).collect();
+        let items = partitions.into_iter().map(|partition| (partition, spec)).collect();
         let mut offsets = BTreeMap::new();
-        for (at, found) in self
+        for (partition, listed) in self
             .client
             .list_offsets(items, Isolation::Uncommitted)
             .await
         {
-            let unknown = || Halt::Retry(format!("the {} names no offset", self.name));
-            let found = found.map_err(|error| self.halt(&error));
-            offsets.insert(at, found.and_then(|found| found.offset.ok_or_else(unknown)));
+            let unknown = || Halt::Retry(format!("the {} returned no offset", self.name));
+            let listed = listed.map_err(|error| self.halt(&error));
+            offsets.insert(partition, listed.and_then(|listed| listed.offset.ok_or_else(unknown)));
         }
         offsets
     }
 }
 
 impl Engine {
+    /// Creates the engine of one direction. `holder` is the id under which this process claims
+    /// partitions, and `rate` limits the fetched bytes per second.
     pub(crate) fn new(
-        [from, to]: [Side; 2],
+        sender: Side,
+        receiver: Side,
         holder: u64,
         rate: Option<u64>,
         follow_deletes: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
-            from: Brokers::new(from, holder, rate),
-            to: Brokers::new(to, holder, None),
+            from: Brokers::new(sender, holder, rate),
+            to: Brokers::new(receiver, holder, None),
             follow_deletes,
             started: Instant::now(),
         })
     }
 
-    /// Waits for at most `period`. All partitions wake together, so their questions share requests.
+    /// Sleeps until the next multiple of `period`. All partitions wake together, so their requests
+    /// are batched.
     pub(super) async fn tick(&self, period: Duration) {
-        let passed = self.started.elapsed().as_secs_f64() % period.as_secs_f64();
-        sleep(period.saturating_sub(Duration::from_secs_f64(passed))).await;
+        let phase = self.started.elapsed().as_secs_f64() % period.as_secs_f64();
+        sleep(period.saturating_sub(Duration::from_secs_f64(phase))).await;
     }
 }
 
@@ -169,9 +185,10 @@ impl Brokers {
         }
     }
 
-    /// Its answer is None if the offset is out of range.
-    pub(super) fn fetcher(&self, address: &str, lane: FetchLane) -> Link<Want, Option<Fetched>> {
-        let links = match lane {
+    /// Returns the link that fetches from a broker. Its response is `None` if the offset is out of
+    /// range.
+    pub(super) fn fetcher(&self, address: &str, mode: FetchLane) -> Link<Want, Option<Fetched>> {
+        let links = match mode {
             FetchLane::Quick => &self.fetchers,
             FetchLane::Slow => &self.slow_fetchers,
         };
@@ -180,12 +197,13 @@ impl Brokers {
                 self.side.clone(),
                 address.to_owned(),
                 Arc::clone(&self.budget),
-                lane,
+                mode,
                 queue,
             )
         })
     }
 
+    /// Returns the link that sends appends and reports to a broker.
     pub(super) fn appender(&self, address: &str) -> Link<MirrorAppend, MirrorEnds> {
         self.appenders.get(address, |queue| {
             appender::serve(
@@ -198,44 +216,47 @@ impl Brokers {
         })
     }
 
-    /// The broker's `socket.request.max.bytes`, if an append may have exceeded it.
+    /// Returns the broker's `socket.request.max.bytes`, if an append may have exceeded it.
     pub(super) fn request_bytes_max(&self, address: &str) -> Option<usize> {
         self.request_limits.get(address)
     }
 
-    /// Succeeds if the cluster, asked by name, answers that the partition doesn't exist. A listing
-    /// doesn't prove that, because it also omits what is forbidden.
-    pub(super) fn confirm_absence(&self, at: &TopicPartition) -> Pending<()> {
+    /// Succeeds if a request by name confirms that the partition doesn't exist. A listing doesn't
+    /// prove that, because it also omits forbidden topics.
+    pub(super) fn confirm_absence(&self, partition: &TopicPartition) -> Pending<()> {
         let side = self.side.clone();
-        let serve = |queue| look_up(queue, move |all| side.clone().absences(all));
-        // Any broker answers, so all partitions share one link.
-        self.absences.get("", serve).ask(at.clone())
+        let serve = |queue| look_up(queue, move |partitions| side.clone().absences(partitions));
+        // Any broker can respond, so all partitions share one link.
+        self.absences.get("", serve).ask(partition.clone())
     }
 
-    pub(super) fn standing(&self, address: &str, at: &TopicPartition) -> Pending<MirrorStanding> {
+    /// Requests a partition's mirroring status from its leader at `address`.
+    pub(super) fn standing/*>mirror_status*/(&self, address: &str, partition: &TopicPartition) -> Pending<MirrorStanding> {
         let side = self.side.clone();
-        let serve = |queue| look_up(queue, move |all| side.clone().standings(all));
-        self.standings.get(address, serve).ask(at.clone())
+        let serve = |queue| look_up(queue, move |partitions| side.clone().standings(partitions));
+        self.standings.get(address, serve).ask(partition.clone())
     }
 
-    pub(super) fn log_start(&self, address: &str, at: &TopicPartition) -> Pending<Offset> {
+    /// Requests a partition's log start offset from its leader at `address`.
+    pub(super) fn log_start(&self, address: &str, partition: &TopicPartition) -> Pending<Offset> {
         let side = self.side.clone();
         let serve = |queue| {
-            look_up(queue, move |all| {
-                side.clone().offsets(all, OffsetAt::Earliest)
+            look_up(queue, move |partitions| {
+                side.clone().offsets(partitions, OffsetAt::Earliest)
             })
         };
-        self.starts.get(address, serve).ask(at.clone())
+        self.starts.get(address, serve).ask(partition.clone())
     }
 
-    /// A new leader answers only once its high watermark is up to date (KIP-207).
-    pub(super) fn high_watermark(&self, address: &str, at: &TopicPartition) -> Pending<Offset> {
+    /// Requests a partition's high watermark from its leader at `address`. A new leader returns it
+    /// only once it is up to date (KIP-207).
+    pub(super) fn high_watermark(&self, address: &str, partition: &TopicPartition) -> Pending<Offset> {
         let side = self.side.clone();
         let serve = |queue| {
-            look_up(queue, move |all| {
-                side.clone().offsets(all, OffsetAt::Latest)
+            look_up(queue, move |partitions| {
+                side.clone().offsets(partitions, OffsetAt::Latest)
             })
         };
-        self.ends.get(address, serve).ask(at.clone())
+        self.ends.get(address, serve).ask(partition.clone())
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps one fetch under way to one broker.
+//! Combines the fetches of all partitions of one broker, with one request in flight.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,56 +14,68 @@ use super::link::{Halt, Queue, Reply, fail, gather};
 use super::progress::Tracker;
 use crate::rules::Stop;
 
-/// Of the answers whose batches wait for their appends.
-const HELD_BYTES_MAX: u32 = 48 << 20;
-/// Of the fetches under way to all brokers together.
-const ASKED_BYTES_MAX: usize = 32 << 20;
+/// The maximum total size of the responses whose batches are waiting to be appended.
+const HELD_BYTES_MAX/*>BUFFERED_BYTES_MAX*/: u32 = 48 << 20;
+/// The maximum total size of the fetches in flight to all brokers.
+const ASKED_BYTES_MAX/*>REQUESTED_BYTES_MAX*/: usize = 32 << 20;
+/// The maximum size that one fetch requests.
 const FETCH_BYTES_MAX: usize = 8 << 20;
+/// The maximum size that one fetch requests per partition.
 const PARTITION_BYTES_MAX: i32 = 2 << 20;
-/// About what a partition without batches takes in an answer.
+/// The approximate size of a partition without batches in a fetch response.
 const PARTITION_HEADER_BYTES: usize = 64;
-/// A partition that misses a fetch waits so long for the next.
-const WAIT_MAX: Duration = Duration::from_millis(200);
-/// Ten times the wait of a consumer with default settings.
+/// The longest wait of a quick fetch. A partition that misses a fetch waits this long for the next.
+const WAIT_MAX/*>QUICK_WAIT_MAX*/: Duration = Duration::from_millis(200);
+/// The wait of a slow fetch: ten times that of a consumer with default settings.
 pub(super) const SLOW_WAIT: Duration = Duration::from_secs(5);
 
-/// One of the two fetches that may be under way to a broker.
+/// Selects one of a broker's two fetchers, which differ in how long the broker may wait.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(super) enum FetchLane {
+pub(super) enum FetchLane/*>FetchMode*/ {
+    /// The normal fetcher, with a short wait.
     #[default]
     Quick,
-    /// For partitions that are behind and got no batch. A broker may give up a read from its remote
-    /// tier when the fetch's wait is over, and a long wait would delay the other partitions.
+    /// The fetcher for lagging partitions that got no batch. A broker may abandon a read from its
+    /// remote tier when the fetch's wait is over, and a long wait would delay the other partitions.
     Slow,
 }
 
-pub(super) struct Want {
-    pub(super) wanted: Wanted,
-    /// An answer without batches is given only from then on.
-    pub(super) due: Instant,
-    /// It learns the high watermark while other partitions fill the answers.
+/// One partition's request to a broker's fetcher.
+pub(super) struct Want/*>PartitionFetch*/ {
+    pub(super) wanted/*>target*/: Wanted,
+    /// The time before which an empty result is not delivered, but fetched again.
+    pub(super) due/*>wait_until*/: Instant,
+    /// The progress that gets the high watermark while other partitions fill the responses.
     pub(super) tracker: Option<Tracker>,
-    /// The same for all partitions of a link. See [`FetchLimits::is_way_back`].
-    pub(super) is_way_back: bool,
+    /// Whether this fetch is for reverse mirroring, which is the same for all partitions of a link.
+    /// See [`FetchLimits::is_way_back`].
+    pub(super) is_way_back/*>is_reverse*/: bool,
 }
 
-pub(super) struct Fetched {
+/// One partition's data from a fetch response.
+pub(super) struct Fetched/*>FetchedPartition*/ {
     pub(super) raw: RawFetched,
-    /// When the request was sent. The process may have been paused since.
-    pub(super) started: Instant,
-    /// The batches of one answer share their memory, which is free when the last of them is appended.
+    /// The time at which the request was sent. The process may have been paused since.
+    pub(super) started/*>requested_at*/: Instant,
+    /// The permit for the whole response's memory. It is released when the last of its batches has
+    /// been appended.
     pub(super) memory: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-/// Memory and `--rate`, for all brokers of a cluster.
-pub(super) struct Budget {
+/// Limits the memory and the rate of the fetches from all brokers of a cluster.
+pub(super) struct Budget/*>FetchBudget*/ {
+    /// One permit per byte of buffered responses.
     memory: Arc<Semaphore>,
+    /// The limit in bytes per second (`--rate`), if any.
     rate: Option<u64>,
+    /// The earliest time at which the rate allows another fetch.
     next_fetch: Mutex<Instant>,
 }
 
-type Asked = (Want, Reply<Option<Fetched>>);
-type Outcome = Option<Result<RawFetched, Error>>;
+/// One partition's fetch, with the channel for its result.
+type Asked/*>QueuedFetch*/ = (Want, Reply<Option<Fetched>>);
+/// One partition's result in a fetch response, or `None` if there is none for it.
+type Outcome/*>FetchOutcome*/ = Option<Result<RawFetched, Error>>;
 
 impl Budget {
     pub(super) fn new(rate: Option<u64>) -> Self {
@@ -74,7 +86,9 @@ impl Budget {
         }
     }
 
+    /// Returns the limits of one fetch, which gets an equal share of the budget of all brokers.
     fn limits(&self, broker_count: usize, wait: Duration) -> FetchLimits {
+        // All fetches together request at most half a second's worth of the rate.
         let rate = self.rate.and_then(|rate| usize::try_from(rate / 2).ok());
         let share = rate.unwrap_or(usize::MAX).min(ASKED_BYTES_MAX) / broker_count.max(1);
         FetchLimits {
@@ -87,7 +101,8 @@ impl Budget {
         }
     }
 
-    async fn hold(&self, bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
+    /// Waits until a response of this size fits the memory budget, and returns its permit.
+    async fn hold/*>reserve_memory*/(&self, bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(HELD_BYTES_MAX);
         Arc::clone(&self.memory)
             .acquire_many_owned(bytes)
@@ -96,157 +111,165 @@ impl Budget {
             .map(Arc::new)
     }
 
-    /// When the rate allows the next fetch, after one that has brought so many bytes.
-    fn spend(&self, bytes: usize, started: Instant) -> Option<Instant> {
+    /// Charges fetched bytes to the rate limit, if there is one, and returns the time at which the
+    /// next fetch may start.
+    fn spend/*>charge_rate*/(&self, bytes: usize, requested_at: Instant) -> Option<Instant> {
         let time = Duration::from_secs_f64(bytes as f64 / self.rate?.max(1) as f64);
         let mut next = self
             .next_fetch
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        *next = started.max(*next) + time;
+        *next = requested_at.max(*next) + time;
         Some(*next)
     }
 }
 
+/// Connects to one broker, and fetches for all queued partitions, one request at a time. Ends when
+/// a request fails or the queue closes.
 pub(super) async fn serve(
     side: Side,
     address: String,
     budget: Arc<Budget>,
-    lane: FetchLane,
+    mode: FetchLane,
     mut queue: Queue<Want, Option<Fetched>>,
 ) {
-    let mut asked = Vec::new();
-    if !gather(&mut queue, &mut asked).await {
+    let mut queued = Vec::new();
+    if !gather(&mut queue, &mut queued).await {
         return;
     }
     let connection = match side.client.open(&address).await {
         Ok(connection) => connection,
-        Err(error) => return fail(queue, asked, side.halt(&error)).await,
+        Err(error) => return fail(queue, queued, side.halt(&error)).await,
     };
-    let mut busy = Instant::now();
+    let mut last_backlog_at = Instant::now();
     let mut is_by_backlog = false;
-    while gather(&mut queue, &mut asked).await {
-        let started = Instant::now();
-        let wait = match lane {
-            // A partition with a backlog is back soon, and must not wait behind a long poll.
-            FetchLane::Quick => (busy.elapsed() / 2).min(WAIT_MAX),
+    while gather(&mut queue, &mut queued).await {
+        let requested_at = Instant::now();
+        let wait = match mode {
+            // A partition with a backlog fetches again soon, and must not wait behind a long poll.
+            FetchLane::Quick => (last_backlog_at.elapsed() / 2).min(WAIT_MAX),
             FetchLane::Slow => SLOW_WAIT,
         };
         // Every second fetch serves small backlogs first, so a first copy doesn't delay partitions
         // that keep up. The other fetches serve all partitions in turn, so none starves.
         let order = if is_by_backlog {
-            order_by_backlog(&asked)
+            order_by_backlog(&queued)
         } else {
-            Vec::from_iter(0..asked.len())
+            Vec::from_iter(0..queued.len())
         };
-        let wanted = Vec::from_iter(order.iter().map(|index| asked[*index].0.wanted.clone()));
+        let targets = Vec::from_iter(order.iter().map(|index| queued[*index].0.wanted.clone()));
         let limits = FetchLimits {
-            is_way_back: asked[0].0.is_way_back,
+            is_way_back: queued[0].0.is_way_back,
             ..budget.limits(side.client.known().brokers.len(), wait)
         };
-        let answer = match connection.fetch_raw(&wanted, limits).await {
-            Ok(answer) => answer,
-            Err(error) => return fail(queue, asked, side.halt(&error)).await,
+        let response = match connection.fetch_raw(&targets, limits).await {
+            Ok(response) => response,
+            Err(error) => return fail(queue, queued, side.halt(&error)).await,
         };
-        let mut outcomes = vec![None; asked.len()];
-        for (index, outcome) in order.iter().zip(answer) {
+        let mut outcomes = vec![None; queued.len()];
+        for (index, outcome) in order.iter().zip(response) {
             outcomes[*index] = outcome;
         }
         is_by_backlog = !is_by_backlog
-            && asked.iter().zip(&outcomes).any(
-                |((want, _), outcome)| matches!(outcome, Some(Ok(raw)) if is_unserved(want, raw)),
+            && queued.iter().zip(&outcomes).any(
+                |((fetch, _), outcome)| matches!(outcome, Some(Ok(raw)) if is_unserved(fetch, raw)),
             );
         let fetched = outcomes.iter().flatten().flatten();
         let bytes: usize = fetched.map(|raw| raw.batches.len()).sum();
         if bytes == 0 {
-            asked = hand_out(&side, asked, outcomes, order[0], started, None);
-            // A broker may answer at once although it has nothing.
-            sleep_until(started + wait.min(WAIT_MAX)).await;
+            queued = hand_out(&side, queued, outcomes, order[0], requested_at, None);
+            // A broker may respond at once although it has no data, so avoid a busy loop.
+            sleep_until(requested_at + wait.min(WAIT_MAX)).await;
             continue;
         }
         let memory = budget
-            .hold(bytes + wanted.len() * PARTITION_HEADER_BYTES)
+            .hold(bytes + targets.len() * PARTITION_HEADER_BYTES)
             .await;
         if outcomes.iter().flatten().flatten().any(leaves_backlog) {
-            busy = Instant::now();
+            last_backlog_at = Instant::now();
         }
-        asked = hand_out(&side, asked, outcomes, order[0], started, memory);
-        match budget.spend(bytes, started) {
+        queued = hand_out(&side, queued, outcomes, order[0], requested_at, memory);
+        match budget.spend(bytes, requested_at) {
             Some(next) => sleep_until(next).await,
             None => tokio::task::yield_now().await,
         }
     }
 }
 
-/// The indexes of the questions, with the smallest backlog first.
-fn order_by_backlog(asked: &[Asked]) -> Vec<usize> {
-    let rank = |(want, _): &Asked| want.tracker.as_ref().map(|of| of.lock().backlog_rank());
-    let mut ranked = Vec::from_iter(asked.iter().map(rank).zip(0..));
+/// Returns the indexes of the queued fetches, with the smallest backlog first.
+fn order_by_backlog(queued: &[Asked]) -> Vec<usize> {
+    let rank = |(fetch, _): &Asked| fetch.tracker.as_ref().map(|tracker| tracker.lock().backlog_rank());
+    let mut ranked = Vec::from_iter(queued.iter().map(rank).zip(0..));
     ranked.cold_sort();
     ranked.into_iter().map(|(_, index)| index).collect()
 }
 
-fn is_unserved(want: &Want, raw: &RawFetched) -> bool {
-    raw.batches.is_empty() && want.wanted.from < raw.high_watermark
+/// Returns whether a partition got no batch although its fetch offset is below the high watermark.
+fn is_unserved(fetch: &Want, raw: &RawFetched) -> bool {
+    raw.batches.is_empty() && fetch.wanted.from < raw.high_watermark
 }
 
+/// Returns whether there are batches, and they end below the high watermark.
 fn leaves_backlog(raw: &RawFetched) -> bool {
     let last = corelog_record::batches(&raw.batches).flatten().last();
     last.is_some_and(|(header, _)| header.next_offset() < raw.high_watermark)
 }
 
-/// Gives back the questions that stay. Those for which the answer had no space come first, because only the first batch of
-/// an answer may exceed the limits. `memory` is None for an answer without batches.
-/// `first_index` is the question that came first in the request.
-fn hand_out(
+/// Delivers a response to the waiting partitions, and returns the fetches to repeat. Those for
+/// which the response had no space come first, because only its first batch may exceed the limits.
+///
+/// `first_index` is the fetch that came first in the request. `memory` is `None` for a response
+/// without batches.
+fn hand_out/*>deliver_outcomes*/(
     side: &Side,
-    asked: Vec<Asked>,
+    queued: Vec<Asked>,
     outcomes: Vec<Outcome>,
     first_index: usize,
-    started: Instant,
+    requested_at: Instant,
     memory: Option<Arc<OwnedSemaphorePermit>>,
 ) -> Vec<Asked> {
     let mut passed_over = Vec::new();
     let mut idle = Vec::new();
     let now = Instant::now();
-    for (place, ((want, reply), outcome)) in asked.into_iter().zip(outcomes).enumerate() {
-        let answer = match outcome {
-            Some(Err(error)) => refusal(side, &want, &error),
+    for (index, ((fetch, reply), outcome)) in queued.into_iter().zip(outcomes).enumerate() {
+        let response = match outcome {
+            Some(Err(error)) => refusal(side, &fetch, &error),
             Some(Ok(raw)) if !raw.batches.is_empty() => Ok(Some(Fetched {
                 raw,
-                started,
+                started: requested_at,
                 memory: memory.clone(),
             })),
             Some(Ok(raw))
-                if is_unserved(&want, &raw) && memory.is_some() && place != first_index =>
+                if is_unserved(&fetch, &raw) && memory.is_some() && index != first_index =>
             {
-                if let Some(tracker) = &want.tracker {
-                    tracker.lock().passed_over(&raw, started);
+                if let Some(tracker) = &fetch.tracker {
+                    tracker.lock().passed_over(&raw, requested_at);
                 }
-                passed_over.push((want, reply));
+                passed_over.push((fetch, reply));
                 continue;
             }
-            Some(Ok(raw)) if want.due <= now => Ok(Some(Fetched {
+            Some(Ok(raw)) if fetch.due <= now => Ok(Some(Fetched {
                 raw,
-                started,
+                started: requested_at,
                 memory: None,
             })),
             _ => {
-                idle.push((want, reply));
+                idle.push((fetch, reply));
                 continue;
             }
         };
-        let _ = reply.send(answer);
+        let _ = reply.send(response);
     }
     passed_over.append(&mut idle);
     passed_over
 }
 
-fn refusal(side: &Side, want: &Want, error: &Error) -> Result<Option<Fetched>, Halt> {
+/// Converts a partition's error into its result. An offset out of range becomes `Ok(None)`.
+fn refusal/*>map_fetch_error*/(side: &Side, fetch: &Want, error: &Error) -> Result<Option<Fetched>, Halt> {
     match error.kind {
         Kind::Broker(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(None),
         Kind::Record(corelog_record::Kind::Magic) => {
-            Err(Stop::Unreadable(want.wanted.from, error.to_string()).into())
+            Err(Stop::Unreadable(fetch.wanted.from, error.to_string()).into())
         }
         _ => Err(side.halt(error)),
     }

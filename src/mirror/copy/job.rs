@@ -1,4 +1,4 @@
-//! What a partition's task knows of both clusters. Any change starts a new session.
+//! The input of a partition's task, derived from the metadata of both clusters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,55 +9,68 @@ use corelog_client::{MirrorAppend, TopicPartition, Wanted};
 use super::link::Halt;
 use crate::rules::Compaction;
 
+/// The assignment of a partition's task: its topic and both leaders. Any change starts a new
+/// session.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Job {
-    pub(super) at: Arc<TopicPartition>,
+pub(super) struct Job/*>PartitionJob*/ {
+    pub(super) at/*>partition*/: Arc<TopicPartition>,
     pub(super) topic: Arc<TopicJob>,
-    pub(super) from: Result<Leader, Halt>,
-    pub(super) to: Result<Leader, Halt>,
+    /// The leader to fetch from, or the reason why there is none.
+    pub(super) from/*>sender_leader*/: Result<Leader, Halt>,
+    /// The leader to append to, or the reason why there is none.
+    pub(super) to/*>receiver_leader*/: Result<Leader, Halt>,
 }
 
+/// The part of an assignment that all partitions of a topic share.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct TopicJob {
+    /// The topic's id in the receiving cluster.
     pub(super) id: TopicId,
+    /// The topic's id in the sending cluster.
     pub(super) source: TopicId,
+    /// The generation of the topic's role in the receiving cluster.
     pub(super) generation: u32,
-    pub(super) duty: Duty,
-    /// On the way back, the promoted topic gets the reports too. This is its generation.
+    pub(super) duty/*>mode*/: Duty,
+    /// The generation of the promoted topic, in reverse mirroring only. That topic gets the reports
+    /// too.
     pub(super) promoted_generation: Option<u32>,
-    /// The topic that the records come from has a role, so it may have been promoted.
+    /// Whether the sending topic has a mirror role, so that it may have been promoted.
     pub(super) source_has_role: bool,
-    /// None until the source's settings were asked for.
-    pub(super) facts: Option<Result<Facts, Halt>>,
+    /// The summary of the topic's settings. `None` until they were first requested.
+    pub(super) facts/*>settings*/: Option<Result<Facts, Halt>>,
 }
 
+/// The kind of work that a partition's task does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Duty {
+pub(super) enum Duty/*>JobMode*/ {
+    /// Mirrors new batches.
     Mirror,
-    /// Also fills a gap at the end of the log, because a promotion waits for equal ends.
+    /// Mirrors during a switch, which waits for equal log ends. So it also fills a gap at the end
+    /// of the log.
     Finish,
-    /// The topic is promoted. Looks for stranded offsets.
-    Watch,
+    /// Only checks the source of a promoted topic for stranded offsets.
+    Watch/*>WatchStranded*/,
 }
 
-/// What follows from a topic's settings.
+/// The parts of a topic's settings that its partition tasks need.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Facts {
+pub(super) struct Facts/*>SettingsSummary*/ {
     pub(super) compaction: Compaction,
-    /// What the mirror doesn't follow, for people.
+    /// A message for operators about changes that the mirror doesn't follow, or empty.
     pub(super) remark: String,
 }
 
+/// A partition's leader in one cluster, with the topic's id there.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Leader {
+pub(super) struct Leader/*>PartitionLeader*/ {
     pub(super) address: String,
     pub(super) topic_id: TopicId,
     pub(super) epoch: LeaderEpoch,
 }
 
 impl Job {
-    /// A part that carries nothing yet.
-    pub(super) fn part(&self) -> MirrorAppend {
+    /// Returns a MirrorAppend part for this partition, without batches or a report.
+    pub(super) fn part/*>empty_append*/(&self) -> MirrorAppend {
         MirrorAppend {
             topic: self.topic.id,
             partition: self.at.partition,
@@ -71,7 +84,8 @@ impl Job {
         }
     }
 
-    pub(super) fn wanted(&self, leader: &Leader, from: Offset) -> Wanted {
+    /// Describes a fetch of this partition from `leader`, starting at offset `from`.
+    pub(super) fn wanted/*>fetch_target*/(&self, leader: &Leader, from: Offset) -> Wanted {
         Wanted {
             partition: Arc::clone(&self.at),
             topic_id: leader.topic_id,
@@ -80,14 +94,14 @@ impl Job {
         }
     }
 
-    /// Whether the records go from a promoted topic to its former source.
-    pub(super) fn is_way_back(&self) -> bool {
+    /// Returns whether the records flow from a promoted topic to its former source.
+    pub(super) fn is_way_back/*>is_reverse*/(&self) -> bool {
         self.topic.promoted_generation.is_some()
     }
 
-    /// The word for the cluster that the records come from. On the way back, both clusters show
-    /// the reports, and "source" would mean another cluster at each.
-    pub(super) fn sender(&self) -> &'static str {
+    /// Returns the name of the sending cluster in reports. In reverse mirroring, both clusters show
+    /// the reports, and "source" would mean a different cluster at each.
+    pub(super) fn sender/*>sender_name*/(&self) -> &'static str {
         if self.is_way_back() {
             "primary"
         } else {
@@ -95,7 +109,7 @@ impl Job {
         }
     }
 
-    /// The source's `delete.retention.ms`, if it is known to compact the topic.
+    /// Returns the source's `delete.retention.ms`, if it is known to compact the topic.
     pub(super) fn delete_retention(&self) -> Option<Duration> {
         let compaction = self.topic.facts.as_ref()?.as_ref().ok()?.compaction;
         compaction
@@ -103,9 +117,10 @@ impl Job {
             .filter(|_| compaction.is_enabled)
     }
 
+    /// Returns the message about changes that the mirror doesn't follow, or an empty string.
     pub(super) fn remark(&self) -> &str {
         match &self.topic.facts {
-            Some(Ok(facts)) => &facts.remark,
+            Some(Ok(settings)) => &settings.remark,
             _ => "",
         }
     }

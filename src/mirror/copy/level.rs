@@ -1,32 +1,34 @@
-//! When a mirror was last level with its source. The stop for tombstones goes by that time.
+//! Tracks when a mirror was last caught up, which determines whether it may have missed tombstones.
 
 use std::time::Duration;
 
 use corelog_base::LastLevel;
 use tokio::time::Instant;
 
-/// [`LastLevel`] on the clock of this process. The greater of two values is the better knowledge.
+/// The latest time up to which a mirror has all records of its source: [`LastLevel`] on this
+/// process's clock. A greater value supersedes a smaller one.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum LevelTime {
-    /// The leader stores no time, and this process has not found the log level.
+pub(super) enum LevelTime/*>CaughtUpAt*/ {
+    /// The leader stores no time, and this process has not seen the log caught up.
     #[default]
     Unknown,
-    /// The log has changed its role or lost its end, and was not level since.
+    /// The log has not caught up since it changed its role or lost its end.
     Never,
     At(Instant),
 }
 
 impl LevelTime {
-    /// Converts the answer to a request that was sent at `requested`.
-    pub(super) fn of(stored: LastLevel, requested: Instant) -> Self {
+    /// Converts the leader's stored value, from a request that was sent at `requested_at`.
+    pub(super) fn of/*>from_stored*/(stored: LastLevel, requested_at: Instant) -> Self {
         match stored {
             LastLevel::Unknown => Self::Unknown,
             LastLevel::Never => Self::Never,
-            LastLevel::Ago(age) => requested.checked_sub(age).map_or(Self::Never, Self::At),
+            LastLevel::Ago(age) => requested_at.checked_sub(age).map_or(Self::Never, Self::At),
         }
     }
 
-    /// The time from then to `now`, or None if it is unknown.
+    /// Returns the time since the log was caught up: `Duration::MAX` if it never was, and `None` if
+    /// that is unknown.
     pub(super) fn age(self, now: Instant) -> Option<Duration> {
         match self {
             Self::Unknown => None,
@@ -36,8 +38,8 @@ impl LevelTime {
     }
 }
 
-/// The source's `delete.retention.ms` over time. A raised value brings no tombstone back, so the
-/// shorter one counts until the log has been level after the change.
+/// The source's `delete.retention.ms` over time. Raising it restores no tombstone, so the shorter
+/// value applies until the log has caught up after the change.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct TombstoneRetention {
     current: Option<Duration>,
@@ -46,18 +48,19 @@ pub(super) struct TombstoneRetention {
 }
 
 impl TombstoneRetention {
-    pub(super) fn set(&mut self, value: Option<Duration>, level: LevelTime, now: Instant) {
+    /// Records the source's current value.
+    pub(super) fn set(&mut self, value: Option<Duration>, caught_up: LevelTime, now: Instant) {
         if value != self.current {
-            self.earlier = self.shortest_since(level).map(|shortest| (shortest, now));
+            self.earlier = self.shortest_since(caught_up).map(|shortest| (shortest, now));
             self.current = value;
         }
     }
 
-    /// The shortest value since the log was last level.
-    pub(super) fn shortest_since(&self, level: LevelTime) -> Option<Duration> {
+    /// Returns the shortest value that applied since the log was last caught up.
+    pub(super) fn shortest_since(&self, caught_up: LevelTime) -> Option<Duration> {
         let earlier = self
             .earlier
-            .filter(|(_, changed)| level < LevelTime::At(*changed));
+            .filter(|(_, changed)| caught_up < LevelTime::At(*changed));
         earlier
             .map(|(value, _)| value)
             .into_iter()
@@ -71,14 +74,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_raised_retention_counts_once_the_log_was_level_again() {
+    fn a_raised_retention_counts_once_the_log_was_level_again/*>a_raised_retention_counts_once_the_log_has_caught_up_again*/() {
         let [short, long] = [1, 60].map(Duration::from_secs);
         let start = Instant::now();
-        let level = LevelTime::At(start);
+        let caught_up = LevelTime::At(start);
         let mut retention = TombstoneRetention::default();
-        retention.set(Some(short), level, start);
-        retention.set(Some(long), level, start + short);
-        assert_eq!(retention.shortest_since(level), Some(short));
+        retention.set(Some(short), caught_up, start);
+        retention.set(Some(long), caught_up, start + short);
+        assert_eq!(retention.shortest_since(caught_up), Some(short));
         assert_eq!(
             retention.shortest_since(LevelTime::At(start + long)),
             Some(long)

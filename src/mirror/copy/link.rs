@@ -1,4 +1,5 @@
-//! Queues from the partitions to a task that talks to one broker. A partition has only a few questions in each.
+//! Request queues from the partitions to a task that serves one broker. They are unbounded, because
+//! a partition has only a few requests in each.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -8,15 +9,16 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::rules::Stop;
 
-/// Why a session ends.
+/// The reason why a partition's mirroring session ends.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Halt {
-    /// The text names the cluster.
+pub(super) enum Halt/*>SessionError*/ {
+    /// A temporary failure. The message names the cluster.
     Retry(String),
-    /// As `Retry`, for a missing ACL, which the text names.
+    /// A missing ACL, which the message names. The session is retried.
     Forbidden(String),
     /// Another process holds the partition.
     Standby,
+    /// The partition cannot be mirrored any further.
     Stop(Stop),
 }
 
@@ -26,41 +28,47 @@ impl From<Stop> for Halt {
     }
 }
 
-pub(super) type Reply<A> = oneshot::Sender<Result<A, Halt>>;
-pub(super) type Queue<Q, A> = mpsc::UnboundedReceiver<(Q, Reply<A>)>;
+/// The channel for the outcome of one queued request.
+pub(super) type Reply/*>ReplySender*/<A> = oneshot::Sender<Result<A, Halt>>;
+/// The receiving end of a link: requests of type `Q`, whose responses have type `A`.
+pub(super) type Queue/*>RequestQueue*/<Q, A> = mpsc::UnboundedReceiver<(Q, Reply<A>)>;
 
-/// It never connects twice, so a session that keeps its link notices every restart of the broker.
-pub(super) struct Link<Q, A> {
-    questions: mpsc::UnboundedSender<(Q, Reply<A>)>,
+/// A handle for sending requests `Q` to the task that serves one broker. A link never reconnects,
+/// so a session that keeps it notices every restart of the broker.
+pub(super) struct Link/*>BrokerLink*/<Q, A> {
+    questions/*>requests*/: mpsc::UnboundedSender<(Q, Reply<A>)>,
+    /// The cluster's name in messages.
     side: &'static str,
 }
 
-pub(super) struct Pending<A> {
-    answer: oneshot::Receiver<Result<A, Halt>>,
+/// The future response to a request that was sent over a link.
+pub(super) struct Pending/*>PendingResponse*/<A> {
+    answer/*>receiver*/: oneshot::Receiver<Result<A, Halt>>,
     side: &'static str,
 }
 
-/// By address.
-pub(super) struct Links<Q, A> {
-    open: Mutex<BTreeMap<String, Link<Q, A>>>,
+/// The links for one kind of request to the brokers of a cluster.
+pub(super) struct Links/*>BrokerLinks*/<Q, A> {
+    open/*>by_address*/: Mutex<BTreeMap<String, Link<Q, A>>>,
     side: &'static str,
 }
 
 impl<Q, A> Link<Q, A> {
-    /// The question has its place in the order at once.
-    pub(super) fn ask(&self, question: Q) -> Pending<A> {
-        let (reply, answer) = oneshot::channel();
-        // A closed queue drops the reply, which tells the caller.
-        let _ = self.questions.send((question, reply));
+    /// Queues a request immediately, so requests keep the order of the calls.
+    pub(super) fn ask/*>request*/(&self, request: Q) -> Pending<A> {
+        let (reply, receiver) = oneshot::channel();
+        // A closed queue drops `reply`, which the caller sees as a lost connection.
+        let _ = self.questions.send((request, reply));
         Pending {
-            answer,
+            answer: receiver,
             side: self.side,
         }
     }
 }
 
 impl<A> Pending<A> {
-    pub(super) async fn answer(self) -> Result<A, Halt> {
+    /// Waits for the response. Fails with `Retry` if the link has closed.
+    pub(super) async fn answer/*>response*/(self) -> Result<A, Halt> {
         let side = self.side;
         let lost = |_| Halt::Retry(format!("the connection to the {side} was lost"));
         self.answer.await.map_err(lost)?
@@ -75,18 +83,18 @@ impl<Q, A> Links<Q, A> {
         }
     }
 
-    /// Starts `serve` unless it runs already.
-    pub(super) fn get<F>(&self, address: &str, serve: impl FnOnce(Queue<Q, A>) -> F) -> Link<Q, A>
+    /// Returns the link to `address`. If there is no open one, it spawns `serve` with a new queue.
+    pub(super) fn get/*>get_or_spawn*/<F>(&self, address: &str, serve: impl FnOnce(Queue<Q, A>) -> F) -> Link<Q, A>
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let side = self.side;
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.retain(|_, link| !link.questions.is_closed());
-        let link = open.entry(address.to_owned()).or_insert_with(|| {
-            let (questions, queue) = mpsc::unbounded_channel();
+        let mut links = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|_, link| !link.questions.is_closed());
+        let link = links.entry(address.to_owned()).or_insert_with(|| {
+            let (requests, queue) = mpsc::unbounded_channel();
             tokio::spawn(serve(queue));
-            Link { questions, side }
+            Link { questions: requests, side }
         });
         Link {
             questions: link.questions.clone(),
@@ -95,47 +103,47 @@ impl<Q, A> Links<Q, A> {
     }
 }
 
-/// Adds the queued questions to `asked`, and drops those that nobody waits for. Waits until there is one. False if none
-/// can come any more.
-pub(super) async fn gather<Q, A>(queue: &mut Queue<Q, A>, asked: &mut Vec<(Q, Reply<A>)>) -> bool {
+/// Moves new requests into `queued`, and drops those that nobody waits for. Waits until there is at
+/// least one. Returns `false` if there is none, and the queue is closed.
+pub(super) async fn gather/*>collect_requests*/<Q, A>(queue: &mut Queue<Q, A>, queued: &mut Vec<(Q, Reply<A>)>) -> bool {
     loop {
         while let Ok(next) = queue.try_recv() {
-            asked.push(next);
+            queued.push(next);
         }
-        asked.retain(|(_, reply)| !reply.is_closed());
-        if !asked.is_empty() {
+        queued.retain(|(_, reply)| !reply.is_closed());
+        if !queued.is_empty() {
             return true;
         }
         match queue.recv().await {
-            Some(next) => asked.push(next),
+            Some(next) => queued.push(next),
             None => return false,
         }
     }
 }
 
-/// Ends a link, and tells all who wait.
-pub(super) async fn fail<Q, A>(mut queue: Queue<Q, A>, mut asked: Vec<(Q, Reply<A>)>, halt: Halt) {
+/// Closes a link, and fails all its requests.
+pub(super) async fn fail/*>close_with_error*/<Q, A>(mut queue: Queue<Q, A>, mut queued: Vec<(Q, Reply<A>)>, error: Halt) {
     queue.close();
-    gather(&mut queue, &mut asked).await;
-    for (_, reply) in asked {
-        let _ = reply.send(Err(halt.clone()));
+    gather(&mut queue, &mut queued).await;
+    for (_, reply) in queued {
+        let _ = reply.send(Err(error.clone()));
     }
 }
 
-/// Serves a link by a call that takes many partitions.
-pub(super) async fn look_up<A, F>(
+/// Serves a link by passing all queued partitions to one `call` at a time.
+pub(super) async fn look_up/*>serve_lookups*/<A, F>(
     mut queue: Queue<TopicPartition, A>,
     call: impl Fn(Vec<TopicPartition>) -> F,
 ) where
     F: Future<Output = BTreeMap<TopicPartition, Result<A, Halt>>>,
 {
-    let mut asked = Vec::new();
-    while gather(&mut queue, &mut asked).await {
-        let partitions = asked.iter().map(|(at, _)| at.clone()).collect();
-        let mut found = call(partitions).await;
-        for (at, reply) in asked.drain(..) {
-            if let Some(answer) = found.remove(&at) {
-                let _ = reply.send(answer);
+    let mut queued = Vec::new();
+    while gather(&mut queue, &mut queued).await {
+        let partitions = queued.iter().map(|(partition, _)| partition.clone()).collect();
+        let mut responses = call(partitions).await;
+        for (partition, reply) in queued.drain(..) {
+            if let Some(response) = responses.remove(&partition) {
+                let _ = reply.send(response);
             }
         }
     }

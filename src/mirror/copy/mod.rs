@@ -1,15 +1,19 @@
 //! Mirrors batches into a corelog cluster.
 //!
-//! Each partition has a task (`partition`), which reads like a program for that partition alone (`session`). One task per
-//! broker and kind of request gathers the partitions' questions (`link`). `jobs` tells the partitions what both clusters
-//! say of them, `topics` creates topics, and `settings` follows their settings.
+//! Records flow from the *sender* to the *receiver*. In reverse mirroring, the sender is the
+//! destination.
+//!
+//! Each partition has a task (`partition`), whose code deals with that partition alone (`session`).
+//! One task per broker and kind of request batches the partitions' requests (`link`). `jobs` passes
+//! the metadata of both clusters to the partitions, `topics` creates topics, and `settings` follows
+//! their settings.
 
 mod appender;
 mod engine;
 mod fetcher;
 mod job;
 mod jobs;
-mod level;
+mod level/*>caught_up*/;
 mod link;
 mod partition;
 mod progress;

@@ -1,4 +1,4 @@
-//! How far one partition is. It lasts from one session to the next, and gives the reports.
+//! The progress of one partition, which outlasts its sessions and yields its reports.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,31 +13,39 @@ use super::fetcher::FetchLane;
 use super::level::{LevelTime, TombstoneRetention};
 use crate::rules::reported_stop;
 
-const STARTING: &str = "the mirror process is starting";
+const STARTING/*>STARTING_MESSAGE*/: &str = "the mirror process is starting";
+/// The maximum number of source log ends that are tracked to compute the lag.
 const MARKS_MAX: usize = 32;
-/// After a longer pause, a start or a failure, new offsets count as written right after the last answer.
-const PAUSE_MAX: Duration = Duration::from_secs(3);
-/// Without an answer for so long, a lag of zero means nothing.
+/// The longest gap between responses after which new offsets count as just written. After a longer
+/// gap, a start or a failure, they count as written right after the previous response.
+const PAUSE_MAX/*>OBSERVATION_GAP_MAX*/: Duration = Duration::from_secs(3);
+/// The time without a response from the source after which a lag of zero is meaningless.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// A partition that is behind is no longer running after so long without an append.
+/// The time without an append after which a lagging partition is no longer reported as running.
 const STALL_MAX: Duration = Duration::from_secs(10);
-/// The same while other partitions fill the source's answers, as in a large first copy.
+/// Replaces [`STALL_MAX`] while other partitions fill the source's responses, as in a large initial
+/// copy.
 const QUEUED_STALL_MAX: Duration = Duration::from_secs(300);
 
+/// A shared handle to one partition's progress.
 #[derive(Clone, Default)]
-pub(super) struct Tracker(Arc<Mutex<Progress>>);
+pub(super) struct Tracker/*>SharedProgress*/(Arc<Mutex<Progress>>);
 
+/// Whether this process is a partition's holder, the only process that may append to it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(super) enum Claim {
+pub(super) enum Claim/*>ClaimState*/ {
+    /// This process has yet to claim the partition, or must claim it again.
     #[default]
-    Open,
+    Open/*>Unclaimed*/,
+    /// This process is the holder.
     Held,
+    /// Another process is the holder.
     Standby,
 }
 
-/// What a report says of a partition that is not running.
+/// The state, cause and message that are reported for a partition that is not running.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Trouble {
+pub(super) struct Trouble/*>PartitionProblem*/ {
     pub(super) state: CopyState,
     pub(super) cause: MirrorCause,
     pub(super) message: String,
@@ -47,50 +55,57 @@ pub(super) struct Trouble {
 #[derive(Clone, Debug)]
 pub(super) struct EmptyTail {
     pub(super) offsets: Range<Offset>,
+    /// The time at which this range was first seen to be empty.
     pub(super) since: Instant,
-    /// Compaction is the only explanation that remains.
+    /// Whether compaction is the only remaining explanation.
     pub(super) is_gap: bool,
 }
 
 /// An end of the source's log that the mirror has yet to reach.
 #[derive(Clone, Copy)]
-struct Mark {
+struct Mark/*>LagMark*/ {
     end: Offset,
-    /// When the source got the oldest offset after the mark before.
-    since: Instant,
-    /// When the source's log last ended here.
-    seen: Instant,
+    /// The estimated time at which the source got the first offset after the previous mark.
+    since/*>written_at*/: Instant,
+    /// The last time that the source's log was seen to end here.
+    seen/*>seen_at*/: Instant,
 }
 
-/// The time for which a partition has been behind without an append.
+/// A period in which a partition is behind, and has had no append.
 #[derive(Clone, Copy)]
 struct Stall {
     since: Instant,
-    /// Other partitions have filled the source's last answer.
+    /// Whether other partitions filled the source's last response.
     is_queued: bool,
 }
 
+/// The offsets, lag and problems of one mirrored partition, across its sessions.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct Progress/*>PartitionProgress*/ {
     pub(super) claim: Claim,
+    /// The mirror's log start offset.
     pub(super) log_start: Offset,
+    /// The mirror's acknowledged log end offset.
     pub(super) end: Offset,
-    /// With the time of the answer.
+    /// The source's log start offset, and the time at which it was requested.
     source_start: Option<(Offset, Instant)>,
+    /// The source's last seen high watermark, without a compaction gap at its end.
     pub(super) source_end: Option<Offset>,
+    /// The number of offsets that the source deleted before they were mirrored.
     pub(super) skipped_offsets: u64,
-    pub(super) trouble: Option<Trouble>,
-    /// Sessions that have ended since the last success.
+    pub(super) trouble/*>problem*/: Option<Trouble>,
+    /// The number of sessions that have failed since the last success.
     pub(super) failure_count: u32,
-    /// The mirror has reached an end that it saw at the source.
+    /// Whether the mirror has ever reached a log end that it saw at the source.
     has_caught_up: bool,
-    /// When `source_end` was seen.
-    seen: Option<Instant>,
+    /// The time at which `source_end` was seen.
+    seen/*>source_seen_at*/: Option<Instant>,
+    /// The source's log ends that the mirror has yet to reach, in ascending order.
     marks: VecDeque<Mark>,
-    level: LevelTime,
+    level/*>caught_up_at*/: LevelTime,
     tombstone_retention: TombstoneRetention,
     stall: Option<Stall>,
-    pub(super) lane: FetchLane,
+    pub(super) lane/*>fetch_mode*/: FetchLane,
     empty_tail: Option<EmptyTail>,
 }
 
@@ -103,7 +118,7 @@ impl Trouble {
         }
     }
 
-    fn of(report: &MirrorReport) -> Self {
+    fn of/*>from_report*/(report: &MirrorReport) -> Self {
         Self::new(report.state, report.cause, &report.message)
     }
 }
@@ -115,26 +130,26 @@ impl Tracker {
 }
 
 impl Progress {
-    /// Starts a session from the leader's answer to a request that was sent at `requested`.
-    pub(super) fn resume(&mut self, standing: &MirrorStanding, requested: Instant) {
-        // A log that went back, as to a backup, lacks what this process remembers of it.
-        if self.claim != Claim::Held || standing.end < self.end {
-            self.inherit(standing, requested);
+    /// Starts a session from the leader's status, which was requested at `requested_at`.
+    pub(super) fn resume(&mut self, status: &MirrorStanding, requested_at: Instant) {
+        // After a restore, the log no longer has what this process has recorded of it.
+        if self.claim != Claim::Held || status.end < self.end {
+            self.inherit(status, requested_at);
         }
         self.reached(MirrorEnds {
-            log_start: standing.log_start,
-            end: standing.end,
+            log_start: status.log_start,
+            end: status.end,
         });
-        self.raise_level(LevelTime::of(standing.last_level, requested));
+        self.raise_level(LevelTime::of(status.last_level, requested_at));
         if let LevelTime::At(time) = self.level
-            && standing.end > Offset(0)
+            && status.end > Offset(0)
         {
             self.seen.get_or_insert(time);
         }
     }
 
-    /// Takes over from the last holder, as far as the leader remembers its report.
-    fn inherit(&mut self, standing: &MirrorStanding, now: Instant) {
+    /// Resets the progress, and takes over from the previous holder's report if the leader has it.
+    fn inherit(&mut self, status: &MirrorStanding, now: Instant) {
         *self = Self {
             claim: self.claim,
             tombstone_retention: self.tombstone_retention,
@@ -144,68 +159,71 @@ impl Progress {
         };
         self.trouble
             .get_or_insert_with(|| Trouble::new(CopyState::Retrying, MirrorCause::Other, STARTING));
-        if reported_stop(standing).is_some() {
-            self.trouble = standing
+        if reported_stop(status).is_some() {
+            self.trouble = status
                 .report
                 .as_ref()
                 .map(|(report, _)| Trouble::of(report));
         }
-        if let Some((report, age)) = standing
+        if let Some((report, age)) = status
             .report
             .as_ref()
             .filter(|(report, _)| report.source_end.is_some())
         {
-            (self.source_end, self.skipped_offsets) = (report.source_end, report.skipped_offsets);
+            self.source_end = report.source_end;
+            self.skipped_offsets = report.skipped_offsets;
             if report.state == CopyState::Stranded {
                 self.trouble = Some(Trouble::of(report));
             }
-            if standing.end > Offset(0) {
+            if status.end > Offset(0) {
                 self.assume_lag(report.lag.saturating_add(*age), now);
             }
         }
     }
 
-    /// Has no effect if the lag is known.
+    /// Sets an estimate of the lag, unless the lag is already known.
     pub(super) fn assume_lag(&mut self, lag: Duration, now: Instant) {
         self.seen = self.seen.or(now.checked_sub(lag));
     }
 
-    pub(super) fn level(&self) -> LevelTime {
+    pub(super) fn level/*>caught_up_at*/(&self) -> LevelTime {
         self.level
     }
 
-    pub(super) fn raise_level(&mut self, level: LevelTime) {
-        self.level = self.level.max(level);
+    /// Records that the mirror was caught up at `time`, unless a later time is known.
+    pub(super) fn raise_level/*>advance_caught_up*/(&mut self, time: LevelTime) {
+        self.level = self.level.max(time);
     }
 
+    /// Records the source's current `delete.retention.ms`.
     pub(super) fn set_delete_retention(&mut self, value: Option<Duration>, now: Instant) {
         self.tombstone_retention.set(value, self.level, now);
     }
 
-    /// The source's shortest `delete.retention.ms` since the log was last level.
+    /// Returns the source's shortest `delete.retention.ms` since the log was last caught up.
     pub(super) fn shortest_delete_retention(&self) -> Option<Duration> {
         self.tombstone_retention.shortest_since(self.level)
     }
 
-    /// The time since the log was last level. Where that is unknown, the lag stands in for it.
-    pub(super) fn level_age(&self, now: Instant) -> Duration {
+    /// Returns the time since the log was last caught up, or the lag if that is unknown.
+    pub(super) fn level_age/*>time_since_caught_up*/(&self, now: Instant) -> Duration {
         self.level.age(now).unwrap_or_else(|| self.lag(now))
     }
 
-    /// Records the source's answer to a fetch that was sent at `requested`.
-    pub(super) fn saw_answer(&mut self, raw: &RawFetched, requested: Instant) {
-        self.source_start = Some((raw.log_start, requested));
+    /// Records the source's response to a fetch that was sent at `requested_at`.
+    pub(super) fn saw_answer/*>record_fetch*/(&mut self, raw: &RawFetched, requested_at: Instant) {
+        self.source_start = Some((raw.log_start, requested_at));
         self.empty_tail.take_if(|tail| {
             !raw.batches.is_empty() && !tail.is_gap || tail.offsets.end != raw.high_watermark
         });
         // No record is missing in a gap, and a lag would keep a promotion from starting.
         let source_end = self.last_gap().map_or(raw.high_watermark, |gap| gap.start);
-        self.saw(source_end, requested);
-        // A partition that has waited for its turn gets new time for its append.
+        self.saw(source_end, requested_at);
+        // A partition that has waited for its turn gets the full time for its append.
         let stall = self
             .stall
             .filter(|stall| !stall.is_queued || raw.batches.is_empty());
-        let since = stall.map_or(requested, |stall| stall.since);
+        let since = stall.map_or(requested_at, |stall| stall.since);
         self.stall = (source_end > self.end).then_some(Stall {
             since,
             is_queued: false,
@@ -213,13 +231,13 @@ impl Progress {
     }
 
     /// Records that the source delivers no batch for the last offsets of its log.
-    pub(super) fn saw_empty_tail(
+    pub(super) fn saw_empty_tail/*>record_empty_tail*/(
         &mut self,
         offsets: Range<Offset>,
         now: Instant,
     ) -> &mut EmptyTail {
         self.trouble
-            .take_if(|trouble| trouble.state == CopyState::Retrying);
+            .take_if(|problem| problem.state == CopyState::Retrying);
         self.empty_tail.take_if(|tail| tail.offsets != offsets);
         self.empty_tail.get_or_insert(EmptyTail {
             offsets,
@@ -228,18 +246,20 @@ impl Progress {
         })
     }
 
+    /// Returns the confirmed compaction gap from the mirror's end to the end of the source's log.
     fn last_gap(&self) -> Option<&Range<Offset>> {
         let tail = self.empty_tail.as_ref()?;
         (tail.is_gap && tail.offsets.start == self.end).then_some(&tail.offsets)
     }
 
-    pub(super) fn saw(&mut self, source_end: Offset, now: Instant) {
+    /// Records where the source's log ended at `now`, and updates the marks that determine the lag.
+    pub(super) fn saw/*>record_source_end*/(&mut self, source_end: Offset, now: Instant) {
         self.source_end = Some(source_end);
         if source_end < self.end {
             return;
         }
         let is_watching = self.has_caught_up && self.failure_count == 0;
-        let since = self
+        let written_at = self
             .seen
             .replace(now)
             .filter(|seen| !is_watching || now - *seen > PAUSE_MAX)
@@ -255,7 +275,7 @@ impl Progress {
             _ if source_end == self.end => {}
             _ => self.marks.push_back(Mark {
                 end: source_end,
-                since,
+                since: written_at,
                 seen: now,
             }),
         }
@@ -268,16 +288,17 @@ impl Progress {
         }
     }
 
-    /// The source has answered, but other partitions have filled the answer.
-    pub(super) fn passed_over(&mut self, raw: &RawFetched, requested: Instant) {
-        self.saw_answer(raw, requested);
+    /// Records a response that other partitions have filled, so that it has no batch for this one.
+    pub(super) fn passed_over/*>record_unserved_fetch*/(&mut self, raw: &RawFetched, requested_at: Instant) {
+        self.saw_answer(raw, requested_at);
         if let Some(stall) = &mut self.stall {
             stall.is_queued = self.empty_tail.is_none();
         }
-        self.trouble.take_if(|trouble| trouble.message == STARTING);
+        self.trouble.take_if(|problem| problem.message == STARTING);
     }
 
-    pub(super) fn reached(&mut self, ends: MirrorEnds) {
+    /// Records the mirror's log start and end, and drops the marks that it has reached.
+    pub(super) fn reached/*>record_mirror_bounds*/(&mut self, ends: MirrorEnds) {
         while let Some(&mark) = self.marks.front().filter(|mark| mark.end <= ends.end) {
             self.has_caught_up = true;
             self.raise_level(LevelTime::At(mark.seen));
@@ -293,37 +314,43 @@ impl Progress {
         self.end = ends.end;
     }
 
-    pub(super) fn succeeded(&mut self) {
-        (self.trouble, self.failure_count) = (None, 0);
+    /// Clears the problem and the failure count.
+    pub(super) fn succeeded/*>record_success*/(&mut self) {
+        self.trouble = None;
+        self.failure_count = 0;
     }
 
-    /// For how long the source may have had the oldest offset that the mirror lacks.
+    /// Returns for how long the source may have had the oldest offset that the mirror lacks.
     pub(super) fn lag(&self, now: Instant) -> Duration {
         let since = self.marks.front().map(|mark| mark.since).or(self.seen);
         since.map_or(Duration::ZERO, |since| now - since)
     }
 
+    /// Returns whether the partition has caught up, has no problem, and lags by a few seconds at
+    /// most.
     pub(super) fn keeps_up(&self, now: Instant) -> bool {
         self.has_caught_up && self.trouble.is_none() && self.lag(now) <= PAUSE_MAX
     }
 
+    /// Returns the number of offsets that the source has and the mirror lacks.
     pub(super) fn lag_records(&self) -> u64 {
         let from = self.end.max(self.source_start());
         self.source_end
             .map_or(0, |end| end.0.max(from.0).abs_diff(from.0))
     }
 
-    /// A sort key that puts small backlogs first, and first copies last.
+    /// Returns a sort key that puts small backlogs first, and initial copies last.
     pub(super) fn backlog_rank(&self) -> (bool, u64) {
         (!self.has_caught_up, self.lag_records())
     }
 
+    /// Returns the source's log start offset, or 0 if it is unknown.
     fn source_start(&self) -> Offset {
         self.source_start.map_or(Offset(0), |(start, _)| start)
     }
 
-    /// The facts that the mirror's leader stores.
-    pub(super) fn facts(&self, delete_retention: Option<Duration>, now: Instant) -> MirrorProgress {
+    /// Returns the observations of the source that the mirror's leader stores.
+    pub(super) fn facts/*>progress_to_store*/(&self, delete_retention: Option<Duration>, now: Instant) -> MirrorProgress {
         let recent_start = self
             .source_start
             .filter(|(_, seen)| now - *seen <= SILENCE_MAX);
@@ -337,8 +364,9 @@ impl Progress {
         }
     }
 
-    /// The trouble of a partition for which no request has failed.
-    fn silent_trouble(&self, now: Instant) -> Option<Trouble> {
+    /// Returns a problem if the partition is stalled or the source is slow, although no request has
+    /// failed.
+    fn silent_trouble/*>detect_stall*/(&self, now: Instant) -> Option<Trouble> {
         let end = self.end;
         let (cause, message) = match self.stall {
             Some(stall) if stall.is_queued && now - stall.since > QUEUED_STALL_MAX => (
@@ -364,7 +392,7 @@ impl Progress {
         Some(Trouble::new(CopyState::Retrying, cause, message))
     }
 
-    /// The message of a running partition.
+    /// Returns the message for the report of a running partition, which may be empty.
     fn remark(&self, topic_remark: &str, now: Instant) -> String {
         let source_start = self.source_start();
         if let Some(gap) = self.last_gap() {
@@ -391,19 +419,19 @@ impl Progress {
         }
     }
 
-    /// `remark` is the message if the partition has nothing worse to say.
+    /// Builds the partition's report. `remark` is its message unless there is a more important one.
     pub(super) fn report(&self, remark: &str, now: Instant) -> MirrorReport {
-        let is_level = self.marks.is_empty();
+        let is_caught_up = self.marks.is_empty();
         let (state, cause, message) =
             match self.trouble.clone().or_else(|| self.silent_trouble(now)) {
-                Some(trouble) => (trouble.state, trouble.cause, trouble.message),
+                Some(problem) => (problem.state, problem.cause, problem.message),
                 None => (
                     CopyState::Running,
                     MirrorCause::Other,
                     self.remark(remark, now),
                 ),
             };
-        let is_current = is_level && state == CopyState::Running;
+        let is_current = is_caught_up && state == CopyState::Running;
         MirrorReport {
             state,
             source_end: self.source_end,

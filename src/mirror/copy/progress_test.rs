@@ -1,4 +1,4 @@
-//! Lag, level and state of a partition.
+//! Tests a partition's lag, caught-up time and reported state.
 
 use corelog_base::LastLevel;
 
@@ -8,32 +8,32 @@ use crate::rules::Stop;
 #[test]
 fn the_lag_is_the_age_of_the_oldest_missing_offset_also_after_a_restart() {
     let start = Instant::now();
-    let at = |seconds: i64| start + Duration::from_secs(seconds.unsigned_abs());
+    let after_seconds = |seconds: i64| start + Duration::from_secs(seconds.unsigned_abs());
     let ends = MirrorEnds {
         log_start: Offset(0),
         end: Offset(600),
     };
     let mut first = Progress::default();
     for second in 1..=1000 {
-        first.saw(Offset(second), at(second));
+        first.saw(Offset(second), after_seconds(second));
     }
     assert_eq!(first.marks.len(), MARKS_MAX);
     first.reached(ends);
-    let report = first.report("", at(1000));
+    let report = first.report("", after_seconds(1000));
     assert!((399..480).contains(&report.lag.as_secs()), "{report:?}");
     assert_eq!(report.lag_records, 400);
 
     let mut second = Progress::default();
     let age = Duration::from_secs(50);
-    let standing = MirrorStanding {
+    let status = MirrorStanding {
         end: ends.end,
         report: Some((report.clone(), age)),
         ..MirrorStanding::default()
     };
-    second.inherit(&standing, at(1050));
+    second.inherit(&status, after_seconds(1050));
     second.reached(ends);
-    second.saw(Offset(1050), at(1050));
-    assert_eq!(second.lag(at(1050)), report.lag + age);
+    second.saw(Offset(1050), after_seconds(1050));
+    assert_eq!(second.lag(after_seconds(1050)), report.lag + age);
 }
 
 #[test]
@@ -49,13 +49,13 @@ fn a_restart_recognizes_another_last_batch_in_a_report_without_a_cause() {
             message: stop.to_string(),
             ..MirrorReport::default()
         };
-        let standing = MirrorStanding {
+        let status = MirrorStanding {
             end: Offset(6),
             report: Some((report, Duration::ZERO)),
             ..MirrorStanding::default()
         };
         let mut progress = Progress::default();
-        progress.inherit(&standing, now);
+        progress.inherit(&status, now);
         assert_eq!(progress.report("", now).state, state, "{stop}");
     }
 }
@@ -74,23 +74,23 @@ fn a_silent_source_is_not_taken_for_an_idle_one() {
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn standing(end: i64, last_level: LastLevel) -> MirrorStanding {
+fn standing/*>leader_status*/(end: i64, last_caught_up: LastLevel) -> MirrorStanding {
     MirrorStanding {
         end: Offset(end),
-        last_level,
+        last_level: last_caught_up,
         ..MirrorStanding::default()
     }
 }
 
-fn holding(end: i64, last_level: LastLevel, now: Instant) -> Progress {
+fn holding/*>claimed_progress*/(end: i64, last_caught_up: LastLevel, now: Instant) -> Progress {
     let mut progress = Progress::default();
-    progress.resume(&standing(end, last_level), now);
+    progress.resume(&standing(end, last_caught_up), now);
     progress.claim = Claim::Held;
     progress.succeeded();
     progress
 }
 
-fn empty_answer(source_end: i64) -> RawFetched {
+fn empty_answer/*>empty_response*/(source_end: i64) -> RawFetched {
     RawFetched {
         high_watermark: Offset(source_end),
         ..RawFetched::default()
@@ -105,7 +105,7 @@ fn reach(progress: &mut Progress, end: i64) {
 }
 
 #[test]
-fn a_log_that_went_back_is_as_old_as_its_leader_says() {
+fn a_log_that_went_back_is_as_old_as_its_leader_says/*>a_log_that_went_back_is_as_old_as_its_leader_reports*/() {
     let now = Instant::now();
     let mut progress = holding(9, LastLevel::Ago(HOUR), now);
     progress.saw_answer(&empty_answer(9), now);
@@ -117,7 +117,7 @@ fn a_log_that_went_back_is_as_old_as_its_leader_says() {
 }
 
 #[test]
-fn a_log_is_level_only_once_it_reaches_an_end_of_the_source() {
+fn a_log_is_level_only_once_it_reaches_an_end_of_the_source/*>a_log_is_caught_up_only_once_it_reaches_an_end_of_the_source*/() {
     let now = Instant::now();
     for (stored, age) in [
         (LastLevel::Never, Duration::MAX),

@@ -1,4 +1,5 @@
-//! Mirrors one partition for as long as both leaders, their epochs and their connections stay.
+//! Mirrors one partition for as long as both leaders, their epochs and their connections stay the
+//! same.
 //!
 //! A log is truncated only across an election or a restart. Both end the session, and the next one starts by comparing the
 //! last batch. So it also notices a log that has grown back.
@@ -24,122 +25,132 @@ use super::link::{Halt, Link, Pending};
 use super::progress::{Claim, Tracker};
 use crate::rules::{self, Compaction, Plan, Position, Stop};
 
-/// Beyond the oldest append, so many may be under way while the partition fetches.
-const APPENDS_MAX: usize = 2;
-/// An idle partition hears of the source so often.
-const IDLE: Duration = Duration::from_secs(1);
+/// The number of appends, besides the oldest, that may be in flight while a partition fetches.
+const APPENDS_MAX/*>PIPELINED_APPENDS_MAX*/: usize = 2;
+/// The interval at which an idle partition receives an empty fetch result.
+const IDLE/*>IDLE_FETCH_WAIT*/: Duration = Duration::from_secs(1);
 
-struct Session<'a> {
+/// The fetch loop of one partition, between one pair of leaders.
+struct Session/*>MirrorSession*/<'a> {
     engine: &'a Engine,
     job: &'a Job,
     tracker: &'a Tracker,
-    standing: &'a MirrorStanding,
-    from: Leader,
-    lane: FetchLane,
+    /// The mirror's status at the start of the session.
+    standing/*>initial_status*/: &'a MirrorStanding,
+    from/*>sender_leader*/: Leader,
+    lane/*>fetch_mode*/: FetchLane,
     fetcher: Link<Want, Option<Fetched>>,
     appender: Link<MirrorAppend, MirrorEnds>,
-    /// Includes the appends that are under way.
+    /// The state of the mirror's log, including the appends in flight.
     position: Position,
     /// The mirror's last batch, until the source has sent one to compare it with.
-    unchecked: Option<BatchHeader>,
+    unchecked/*>unverified_batch*/: Option<BatchHeader>,
+    /// The receiving broker's limit on the size of a request, if it is known.
     request_bytes_max: Option<usize>,
     started: Instant,
 }
 
-struct Append {
-    ends: Pending<MirrorEnds>,
+/// An append that the mirror's leader has yet to acknowledge.
+struct Append/*>InFlightAppend*/ {
+    ends/*>response*/: Pending<MirrorEnds>,
+    /// The offsets that the source deleted before they were mirrored.
     skipped: Option<Range<Offset>>,
+    /// The permit for the memory of the batches, which is kept until the acknowledgement.
     memory: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-pub(super) async fn mirror(
+/// Mirrors a claimed partition from the log end in `status`, until an error ends the session.
+pub(super) async fn mirror/*>run*/(
     engine: &Engine,
     job: &Job,
     tracker: &Tracker,
-    from: Leader,
-    standing: &MirrorStanding,
+    sender_leader: Leader,
+    status: &MirrorStanding,
     compaction: Compaction,
 ) -> Result<Infallible, Halt> {
-    let to = job.to.clone()?;
-    let unchecked = last_batch(engine, job, &to, standing).await?;
-    let level = tracker.lock().level();
-    if level == LevelTime::Never && job.topic.source_has_role {
-        let level = Box::pin(level_at_promotion(engine, job, &from, standing.end)).await?;
-        tracker.lock().raise_level(level);
+    let receiver_leader = job.to.clone()?;
+    let unverified_batch = last_batch(engine, job, &receiver_leader, status).await?;
+    let caught_up = tracker.lock().level();
+    if caught_up == LevelTime::Never && job.topic.source_has_role {
+        let caught_up = Box::pin(level_at_promotion(engine, job, &sender_leader, status.end)).await?;
+        tracker.lock().raise_level(caught_up);
     }
     // Without a stored time, the last batch's timestamp is the only hint of the lag.
     if let Some(last) =
-        unchecked.filter(|last| level == LevelTime::Unknown && last.max_timestamp.0 > 0)
+        unverified_batch.filter(|last| caught_up == LevelTime::Unknown && last.max_timestamp.0 > 0)
     {
         let age = u64::try_from(now().0 - last.max_timestamp.0).unwrap_or(0);
         tracker
             .lock()
             .assume_lag(Duration::from_millis(age), Instant::now());
     }
-    let lane = tracker.lock().lane;
+    let fetch_mode = tracker.lock().lane;
     let mut session = Session {
         engine,
         job,
         tracker,
-        standing,
-        lane,
-        fetcher: engine.from.fetcher(&from.address, lane),
-        appender: engine.to.appender(&to.address),
-        from,
+        standing: status,
+        lane: fetch_mode,
+        fetcher: engine.from.fetcher(&sender_leader.address, fetch_mode),
+        appender: engine.to.appender(&receiver_leader.address),
+        from: sender_leader,
         position: Position {
-            log_start: standing.log_start,
-            end: standing.end,
+            log_start: status.log_start,
+            end: status.end,
             compaction,
             follow_deletes: engine.follow_deletes,
             ..Position::default()
         },
-        unchecked,
-        request_bytes_max: engine.to.request_bytes_max(&to.address),
+        unchecked: unverified_batch,
+        request_bytes_max: engine.to.request_bytes_max(&receiver_leader.address),
         started: Instant::now(),
     };
-    let (appends, under_way) = mpsc::channel(APPENDS_MAX);
-    // After a failure at the source, the appends that are under way still count.
-    let feed = async { Ok::<_, Halt>(session.feed(appends).await) };
-    tokio::try_join!(feed, confirm(job, tracker, under_way))?.0
+    let (appends, in_flight) = mpsc::channel(APPENDS_MAX);
+    // After a failure at the source, the appends in flight must still be recorded. So that error is
+    // wrapped, and doesn't cancel the other future.
+    let fetching = async { Ok::<_, Halt>(session.feed(appends).await) };
+    tokio::try_join!(fetching, confirm(job, tracker, in_flight))?.0
 }
 
-/// A standby that has all offsets below its primary's promotion offset was level at the promotion.
-async fn level_at_promotion(
+/// Returns the time of the primary's promotion if the standby, which ends at `end`, has all offsets
+/// below the promotion offset. It was caught up at that time.
+async fn level_at_promotion/*>caught_up_at_promotion*/(
     engine: &Engine,
     job: &Job,
-    from: &Leader,
+    primary_leader: &Leader,
     end: Offset,
 ) -> Result<LevelTime, Halt> {
-    let requested = Instant::now();
+    let requested_at = Instant::now();
     let primary = engine
         .from
-        .standing(&from.address, &job.at)
+        .standing(&primary_leader.address, &job.at)
         .answer()
         .await?;
     Ok(match primary.promotion_offset.zip(primary.promotion_age) {
-        Some((offset, age)) if offset <= end => LevelTime::of(LastLevel::Ago(age), requested),
+        Some((offset, age)) if offset <= end => LevelTime::of(LastLevel::Ago(age), requested_at),
         _ => LevelTime::Unknown,
     })
 }
 
-async fn last_batch(
+/// Fetches the header of the mirror's last batch, if it was mirrored in the current role.
+async fn last_batch/*>fetch_last_header*/(
     engine: &Engine,
     job: &Job,
-    to: &Leader,
-    standing: &MirrorStanding,
+    leader: &Leader,
+    status: &MirrorStanding,
 ) -> Result<Option<BatchHeader>, Halt> {
-    let Some(offset) = rules::compared_offset(standing) else {
+    let Some(offset) = rules::compared_offset(status) else {
         return Ok(None);
     };
-    let want = Want {
-        wanted: job.wanted(to, offset),
+    let fetch = Want {
+        wanted: job.wanted(leader, offset),
         due: Instant::now() + IDLE,
         tracker: None,
         is_way_back: false,
     };
-    let asked = engine.to.fetcher(&to.address, FetchLane::Quick).ask(want);
-    match asked.answer().await? {
-        Some(Fetched { raw, .. }) if raw.high_watermark == standing.end => {
+    let pending = engine.to.fetcher(&leader.address, FetchLane::Quick).ask(fetch);
+    match pending.answer().await? {
+        Some(Fetched { raw, .. }) if raw.high_watermark == status.end => {
             Ok(rules::first_header(&raw.batches))
         }
         _ => Err(Halt::Retry(format!(
@@ -149,12 +160,13 @@ async fn last_batch(
     }
 }
 
-async fn confirm(
+/// Awaits the appends in order, and records each in the partition's progress.
+async fn confirm/*>await_appends*/(
     job: &Job,
     tracker: &Tracker,
-    mut under_way: mpsc::Receiver<Append>,
+    mut in_flight: mpsc::Receiver<Append>,
 ) -> Result<(), Halt> {
-    while let Some(append) = under_way.recv().await {
+    while let Some(append) = in_flight.recv().await {
         let ends = append.ends.answer().await?;
         drop(append.memory);
         let mut progress = tracker.lock();
@@ -173,11 +185,13 @@ async fn confirm(
 }
 
 impl Session<'_> {
-    async fn feed(&mut self, appends: mpsc::Sender<Append>) -> Result<Infallible, Halt> {
-        let mut patience = Duration::ZERO;
+    /// Fetches and sends appends in a loop, and passes each to `appends` for its acknowledgement.
+    async fn feed/*>fetch_and_append*/(&mut self, appends: mpsc::Sender<Append>) -> Result<Infallible, Halt> {
+        let mut wait = Duration::ZERO;
         while let Ok(slot) = appends.reserve().await {
             if self.tracker.lock().lane != self.lane {
-                // Another lane is another connection, so the last batch is compared again.
+                // The other fetcher has another connection, so a new session must compare the last
+                // batch.
                 let side = self.engine.from.side.name;
                 return Err(Halt::Retry(format!(
                     "the {side} is slow to deliver records"
@@ -185,14 +199,14 @@ impl Session<'_> {
             }
             let Fetched {
                 mut raw,
-                started,
+                started: requested_at,
                 memory,
-            } = self.next(patience).await?;
-            patience = IDLE;
+            } = self.next(wait).await?;
+            wait = IDLE;
             if let Some(bytes_max) = self.request_bytes_max {
                 rules::cut_to_fit(&mut raw, self.position.end, bytes_max)?;
             }
-            let plan = self.plan(&raw, started).await?;
+            let plan = self.plan(&raw, requested_at).await?;
             let mut progress = self.tracker.lock();
             if progress.claim != Claim::Held {
                 break;
@@ -225,23 +239,26 @@ impl Session<'_> {
         Err(Halt::Standby)
     }
 
-    fn fetch(&self, from: Offset, patience: Duration) -> Pending<Option<Fetched>> {
+    /// Queues a fetch from the source. An empty result is delivered only after `wait`.
+    fn fetch(&self, from: Offset, wait: Duration) -> Pending<Option<Fetched>> {
         self.fetcher.ask(Want {
             wanted: self.job.wanted(&self.from, from),
-            due: Instant::now() + patience,
+            due: Instant::now() + wait,
             tracker: Some(self.tracker.clone()),
             is_way_back: self.job.is_way_back(),
         })
     }
 
-    /// The next answer of a source whose log reaches the mirror's end.
-    async fn next(&mut self, patience: Duration) -> Result<Fetched, Halt> {
+    /// Fetches the next batches. Verifies that the source's log reaches the mirror's end, and has
+    /// the mirror's last batch.
+    async fn next/*>fetch_next*/(&mut self, wait: Duration) -> Result<Fetched, Halt> {
         let end = self.position.end;
         let mut from = self.unchecked.map_or(end, |last| last.last_offset());
         let fetched = loop {
-            if let Some(fetched) = self.fetch(from, patience).answer().await? {
+            if let Some(fetched) = self.fetch(from, wait).answer().await? {
                 break fetched;
             }
+            // The offset is out of range: either below the log start, or beyond the log end.
             let start = self
                 .engine
                 .from
@@ -251,19 +268,19 @@ impl Session<'_> {
             if start <= from {
                 return Err(Stop::Truncated(end).into());
             }
-            // A primary retains deleted records for its way back, from the standby's end on.
+            // A primary retains deleted records for reverse mirroring, from the standby's end on.
             from = if from < end { end } else { start };
         };
         let side = self.engine.from.side.name;
         let raw = &fetched.raw;
-        // Only this leader's own word lets offsets be skipped.
+        // Skip offsets only if this leader's own response confirms the log start.
         if from > end.max(raw.log_start) {
             return Err(Halt::Retry(format!(
                 "the log start is changing at the {side}"
             )));
         }
         if raw.high_watermark < end {
-            // A new leader has the records before it knows that they are committed.
+            // A new leader has the records before its high watermark covers them.
             return Err(match self.fetch(end, Duration::ZERO).answer().await? {
                 Some(_) => Halt::Retry(format!(
                     "the {side}'s high watermark is below the mirror's end, offset {end}"
@@ -271,22 +288,24 @@ impl Session<'_> {
                 None => Stop::Truncated(end).into(),
             });
         }
-        if let (Some(ours), Some(theirs)) = (self.unchecked, rules::first_header(&raw.batches)) {
-            rules::compare(&ours, &theirs)?;
+        if let (Some(mirrored), Some(original)) = (self.unchecked, rules::first_header(&raw.batches)) {
+            rules::compare(&mirrored, &original)?;
             self.unchecked = None;
         }
         self.unchecked = self.unchecked.filter(|_| raw.log_start < end);
         Ok(fetched)
     }
 
-    async fn plan(&mut self, raw: &RawFetched, requested: Instant) -> Result<Plan, Halt> {
+    /// Records a fetch response in the progress, and converts it into the next append.
+    async fn plan/*>plan_append*/(&mut self, raw: &RawFetched, requested_at: Instant) -> Result<Plan, Halt> {
         let end = self.position.end;
         {
             let mut progress = self.tracker.lock();
-            progress.saw_answer(raw, requested);
+            progress.saw_answer(raw, requested_at);
             if self.position.log_start == end {
-                // A first copy counts from its beginning: no earlier tombstone concerns it.
-                progress.raise_level(LevelTime::At(requested));
+                // An initial copy counts as caught up at its start: no earlier tombstone concerns
+                // it.
+                progress.raise_level(LevelTime::At(requested_at));
             }
             self.position.lag = progress.level_age(Instant::now());
             self.position.compaction.delete_retention = progress.shortest_delete_retention();
@@ -296,17 +315,17 @@ impl Session<'_> {
             Box::pin(self.load_producers()).await?;
         }
         if raw.batches.is_empty() && end.max(raw.log_start) < raw.high_watermark {
-            return Box::pin(self.plan_empty_tail(raw, requested)).await;
+            return Box::pin(self.plan_empty_tail(raw, requested_at)).await;
         }
         Ok(rules::plan(&self.position, raw)?)
     }
 
-    /// Handles an answer without batches, although the source's log goes on. Either the source
+    /// Handles a response without batches, although the source's log continues. Either the source
     /// needs more time for the read, or compaction has removed the rest of the log.
     async fn plan_empty_tail(
         &mut self,
         raw: &RawFetched,
-        requested: Instant,
+        requested_at: Instant,
     ) -> Result<Plan, Halt> {
         let now = Instant::now();
         let offsets = self.position.end..raw.high_watermark;
@@ -328,7 +347,7 @@ impl Session<'_> {
         self.position.lag = progress.level_age(tail.since);
         let filled = rules::plan_last_gap(&self.position, raw)?;
         progress.saw_empty_tail(offsets, now).is_gap = true;
-        progress.saw_answer(raw, requested);
+        progress.saw_answer(raw, requested_at);
         if self.job.topic.duty == Duty::Finish {
             Ok(filled)
         } else {
@@ -336,10 +355,12 @@ impl Session<'_> {
         }
     }
 
-    /// Retention has overtaken the mirror, so its open transactions must be aborted.
+    /// Loads the mirror's producers into `position`. Retention at the source has overtaken the
+    /// mirror, so their open transactions must be aborted.
     async fn load_producers(&mut self) -> Result<(), Halt> {
         if self.position.end != self.standing.end {
-            // The next session has no append under way, so the leader knows them all.
+            // The next session has no append in flight, so the leader's producers are then
+            // complete.
             return Err(Halt::Retry(
                 "retention at the source has overtaken the mirror".to_owned(),
             ));
@@ -349,49 +370,50 @@ impl Session<'_> {
         let end = self.standing.end;
         let is_emptied = self.standing.log_start == end && end > Offset(0);
         if self.standing.last_stable < end || is_emptied {
-            let to = &self.engine.to.side;
-            let found = to
+            let receiver = &self.engine.to.side;
+            let result = receiver
                 .client
                 .describe_producers(vec![TopicPartition::clone(&self.job.at)])
                 .await
                 .pop();
-            let (_, found) =
-                found.ok_or_else(|| Halt::Retry(format!("the {} names no producers", to.name)))?;
-            self.position.producers = found.map_err(|error| to.halt(&error))?;
+            let (_, result) =
+                result.ok_or_else(|| Halt::Retry(format!("the {} returned no producers", receiver.name)))?;
+            self.position.producers = result.map_err(|error| receiver.halt(&error))?;
         }
         Ok(())
     }
 
-    /// Rules out the remaining explanations of an empty answer: a new leader that is not ready,
-    /// other partitions in the same fetch, and records that the leader has and doesn't deliver.
+    /// Returns whether the source's log ends in a compaction gap. It rules out the other causes of
+    /// an empty response: a new leader that is not ready, other partitions in the same fetch, and
+    /// records that the leader has but doesn't deliver.
     async fn is_last_gap(&self, raw: &RawFetched) -> Result<bool, Halt> {
-        let from = &self.engine.from;
-        let client = &from.side.client;
-        let at = &*self.job.at;
-        let end = from.high_watermark(&self.from.address, at).answer().await?;
+        let sender = &self.engine.from;
+        let client = &sender.side.client;
+        let partition = &*self.job.at;
+        let end = sender.high_watermark(&self.from.address, partition).answer().await?;
         let offset = self.position.end.max(raw.log_start);
-        let alone = client
-            .fetch_raw(at, offset, Isolation::Uncommitted, 1)
+        let single_fetch = client
+            .fetch_raw(partition, offset, Isolation::Uncommitted, 1)
             .await;
-        let alone = alone.map_err(|error| from.side.halt(&error))?;
-        if end != raw.high_watermark || alone.high_watermark != end || !alone.batches.is_empty() {
+        let single_fetch = single_fetch.map_err(|error| sender.side.halt(&error))?;
+        if end != raw.high_watermark || single_fetch.high_watermark != end || !single_fetch.batches.is_empty() {
             return Ok(false);
         }
-        let newest = vec![(at.clone(), OffsetAt::MaxTimestamp)];
+        let newest = vec![(partition.clone(), OffsetAt::MaxTimestamp)];
         match client
             .list_offsets(newest, Isolation::Uncommitted)
             .await
             .pop()
         {
-            Some((_, Ok(found))) => Ok(found.timestamp.is_none() || found.offset < Some(offset)),
+            Some((_, Ok(listed))) => Ok(listed.timestamp.is_none() || listed.offset < Some(offset)),
             Some((_, Err(error))) if error.kind == Kind::Unsupported => Ok(true),
-            Some((_, Err(error))) => Err(from.side.halt(&error)),
+            Some((_, Err(error))) => Err(sender.side.halt(&error)),
             None => Ok(false),
         }
     }
 }
 
-fn now() -> TimestampMs {
+fn now/*>wall_clock_now*/() -> TimestampMs {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }

@@ -21,21 +21,25 @@ use crate::pair::unpaired::{Listing, Listings, Unpaired};
 use crate::rules::settings::{self as rules, Alignment, Settings};
 use crate::{Error, Kind, Note, Severity, pair};
 
-const PERIOD: Duration = Duration::from_secs(3);
+/// The pause between rounds that create mirrors and update their settings.
+const PERIOD/*>ROUND_INTERVAL*/: Duration = Duration::from_secs(3);
 
-/// By the id of the source's topic.
-pub(super) type AllFacts = BTreeMap<TopicId, Result<Facts, Halt>>;
+/// The summary of each topic's settings, by the id of the source's topic.
+pub(super) type AllFacts/*>SettingsSummaries*/ = BTreeMap<TopicId, Result<Facts, Halt>>;
 
-pub(crate) struct Topics {
+/// The task that creates the mirrors of one direction, and keeps their settings current.
+pub(crate) struct Topics/*>TopicSync*/ {
     pub(super) engine: Arc<Engine>,
     pub(super) direction: Direction,
-    pub(super) facts: watch::Sender<AllFacts>,
+    /// Publishes the topics' settings to the partitions' jobs.
+    pub(super) facts/*>summaries*/: watch::Sender<AllFacts>,
+    /// The replication factor of new mirrors. `None` is the destination's default.
     replicas: Option<i16>,
-    /// Of this round.
+    /// The warnings of the current round.
     warnings: BTreeSet<String>,
     /// The selected topics that had no mirror after the last round, by name.
     unpaired: BTreeMap<String, Unpaired>,
-    /// See [`pair::store_patterns`].
+    /// The stored and the desired patterns at the last write; see [`pair::store_patterns`].
     last_sent: Option<[PairPatterns; 2]>,
 }
 
@@ -52,8 +56,12 @@ impl Topics {
         }
     }
 
-    /// Ends only if every topic is refused at the start. Otherwise one topic's trouble must not end the others' mirrors.
-    pub(crate) async fn follow(mut self) -> Result<(), Error> {
+    /// Periodically updates settings, creates mirrors and stores the findings.
+    ///
+    /// # Errors
+    /// Only if every topic is refused at startup. Otherwise one topic's problem must not stop the
+    /// others.
+    pub(crate) async fn follow/*>run*/(mut self) -> Result<(), Error> {
         let mut logged = BTreeSet::new();
         let mut is_first = true;
         loop {
@@ -83,9 +91,10 @@ impl Topics {
         }
     }
 
+    /// Fails if a cluster has refused a request that a new mirror needs.
     fn check_not_refused(&self) -> Result<(), Error> {
-        let mut all = self.unpaired.iter();
-        match all.find(|(_, reason)| matches!(reason, Unpaired::Refused(_))) {
+        let mut unpaired = self.unpaired.iter();
+        match unpaired.find(|(_, reason)| matches!(reason, Unpaired::Refused(_))) {
             Some((name, reason)) => Err(Error::new(
                 Kind::Refused,
                 reason.to_difference(name, Severity::Fatal).message,
@@ -94,16 +103,16 @@ impl Topics {
         }
     }
 
-    /// Creates the mirrors of new topics. Gives the patterns with the topics that get none.
-    async fn create_new(&mut self) -> Result<PairPatterns, Error> {
-        let (from, to) = self.direction.views();
+    /// Creates the mirrors of new topics. Returns the patterns, each with the topics that get none.
+    async fn create_new/*>mirror_new_topics*/(&mut self) -> Result<PairPatterns, Error> {
+        let (sender, receiver) = self.direction.views();
         let listings = Listings {
-            source: listing(&from),
-            destination: listing(&to),
+            source: listing(&sender),
+            destination: listing(&receiver),
         };
         let selection = &self.direction.selection;
         let names = Vec::from_iter(
-            from.metadata
+            sender.metadata
                 .topics
                 .iter()
                 .filter(|(_, topic)| !topic.internal)
@@ -114,13 +123,13 @@ impl Topics {
         self.unpaired = listings
             .unpaired(&self.engine.to.side.client, is_selected)
             .await?;
-        let mut new = names;
-        new.retain(|name| {
-            let topic = &from.metadata.topics[*name];
+        let mut new_topics = names;
+        new_topics.retain(|name| {
+            let topic = &sender.metadata.topics[*name];
             let is_ready = !topic.partitions.is_empty() && topic.id != TopicId::ZERO;
             is_ready && matches!(self.unpaired.get(*name), Some(Unpaired::New))
         });
-        self.create(&from, &new).await;
+        self.create(&sender, &new_topics).await;
         for (name, reason) in &self.unpaired {
             if !matches!(reason, Unpaired::New) {
                 self.warnings
@@ -130,35 +139,36 @@ impl Topics {
         Ok(listings.findings(&self.direction.selection, &self.unpaired))
     }
 
-    async fn create(&mut self, from: &View, names: &[&str]) {
+    /// Creates the mirrors of the named topics with the source's settings, and records any failure.
+    async fn create/*>create_mirrors*/(&mut self, sender: &View, names: &[&str]) {
         let engine = Arc::clone(&self.engine);
-        let mut wanted = Vec::new();
+        let mut new_mirrors = Vec::new();
         let mut all_settings = Vec::new();
-        let read = read_values(&engine.from.side.client, names).await;
+        let source_settings = read_values(&engine.from.side.client, names).await;
         for &name in names {
-            match read.as_ref().map(|all| all.get(name)) {
+            match source_settings.as_ref().map(|by_topic| by_topic.get(name)) {
                 Ok(Some(Ok(settings))) => {
-                    wanted.push(self.new_mirror(from, name, &settings.values));
+                    new_mirrors.push(self.new_mirror(sender, name, &settings.values));
                     all_settings.push(&settings.values);
                 }
                 Ok(Some(Err(error))) | Err(error) => self.refused(&engine.from.side, name, error),
                 Ok(None) => {}
             }
         }
-        let outcomes = engine.to.side.client.create_mirrors(&wanted).await;
-        let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); wanted.len()]);
+        let outcomes = engine.to.side.client.create_mirrors(&new_mirrors).await;
+        let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); new_mirrors.len()]);
         let mut updates = Vec::new();
-        for (((topic, target), settings), outcome) in wanted.iter().zip(all_settings).zip(outcomes)
+        for (((topic, target), settings), outcome) in new_mirrors.iter().zip(all_settings).zip(outcomes)
         {
             match outcome {
                 Ok(()) => {
                     tracing::info!("created the mirror of topic '{}'", topic.name);
                     self.direction.to.borrow().expect_change();
-                    let facts = Facts {
+                    let summary = Facts {
                         compaction: rules::compaction(settings),
                         remark: String::new(),
                     };
-                    self.publish(target.source, Ok(facts));
+                    self.publish(target.source, Ok(summary));
                     updates.push(PairChange::FollowSettings(SettingsUpdate {
                         topic: topic.name.clone(),
                         source: target.source,
@@ -167,7 +177,7 @@ impl Topics {
                         ..SettingsUpdate::default()
                     }));
                 }
-                // The next view shows whose it is.
+                // The next view shows whether it is a mirror of this source.
                 Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
                 Err(error) => self.refused(&engine.to.side, &topic.name, &error),
             }
@@ -177,18 +187,19 @@ impl Topics {
         let _ = engine.to.side.client.change_pair(&updates).await;
     }
 
-    fn new_mirror(&self, from: &View, name: &str, settings: &Settings) -> (NewTopic, MirrorTarget) {
-        let source = from.metadata.topics[name].id;
+    /// Returns the topic definition and the target for a new mirror of the topic `name`.
+    fn new_mirror/*>mirror_definition*/(&self, sender: &View, name: &str, settings: &Settings) -> (NewTopic, MirrorTarget) {
+        let source = sender.metadata.topics[name].id;
         let mut configs = Vec::from_iter(settings.clone());
         configs.push(("durability".to_owned(), "disk".to_owned()));
         let topic = NewTopic {
             name: name.to_owned(),
-            partitions: from.partition_count(name, source),
+            partitions: sender.partition_count(name, source),
             replicas: self.replicas,
             configs,
         };
         let note = Note {
-            source_cluster: from.cluster().to_owned(),
+            source_cluster: sender.cluster().to_owned(),
             ..Note::default()
         };
         let target = MirrorTarget {
@@ -202,49 +213,53 @@ impl Topics {
         (topic, target)
     }
 
-    fn refused(&mut self, side: &Side, name: &str, error: &corelog_client::Error) {
-        let why = side.explain(error);
+    /// Records why a topic got no mirror: as a warning if the error is retriable, or else as a
+    /// refusal.
+    fn refused/*>record_failure*/(&mut self, side: &Side, name: &str, error: &corelog_client::Error) {
+        let message = side.explain(error);
         if error.is_retriable() {
             self.warnings
-                .insert(format!("topic '{name}' is not mirrored: {why}"));
+                .insert(format!("topic '{name}' is not mirrored: {message}"));
         } else {
             self.unpaired
-                .insert(name.to_owned(), Unpaired::Refused(why));
+                .insert(name.to_owned(), Unpaired::Refused(message));
         }
     }
 
-    fn publish(&self, source: TopicId, facts: Result<Facts, Halt>) {
+    /// Publishes the summary of a topic's settings, if it has changed.
+    fn publish(&self, source: TopicId, summary: Result<Facts, Halt>) {
         self.facts
-            .send_if_modified(|all| all.insert(source, facts.clone()) != Some(facts));
+            .send_if_modified(|summaries| summaries.insert(source, summary.clone()) != Some(summary));
     }
 
-    async fn align_all(&mut self, topics: &[MirroredTopic]) {
-        let (from, _) = self.direction.views();
-        let ids = BTreeSet::from_iter(from.metadata.topics.values().map(|topic| topic.id));
+    /// Runs one round over the settings of these topics, and publishes their summaries.
+    async fn align_all/*>sync_settings*/(&mut self, topics: &[MirroredTopic]) {
+        let (sender, _) = self.direction.views();
+        let ids = BTreeSet::from_iter(sender.metadata.topics.values().map(|topic| topic.id));
         self.facts
-            .send_modify(|all| all.retain(|id, _| ids.contains(id)));
+            .send_modify(|summaries| summaries.retain(|id, _| ids.contains(id)));
         let mirrors = Vec::from_iter(topics.iter().filter(|topic| {
             topic.target.role == Role::Mirror && ids.contains(&topic.target.source)
         }));
         let round = SettingsRound {
             engine: &self.engine,
-            from: &from,
+            from: &sender,
             is_back: self.direction.is_back,
         };
         let aligned = round.align_mirrors(&mirrors).await;
         for topic in mirrors {
             let source = topic.target.source;
-            match aligned.as_ref().map(|all| all.get(&topic.name)) {
-                Ok(Some(Ok(facts))) => {
-                    if !facts.remark.is_empty() {
+            match aligned.as_ref().map(|summaries| summaries.get(&topic.name)) {
+                Ok(Some(Ok(summary))) => {
+                    if !summary.remark.is_empty() {
                         self.warnings
-                            .insert(format!("topic '{}': {}", topic.name, facts.remark));
+                            .insert(format!("topic '{}': {}", topic.name, summary.remark));
                     }
-                    self.publish(source, Ok(facts.clone()));
+                    self.publish(source, Ok(summary.clone()));
                 }
                 Ok(Some(Err((side, error)))) | Err((side, error)) => {
                     self.warnings.insert(side.explain(error));
-                    // Partitions go on with the settings that they know.
+                    // Partitions continue with their last known settings.
                     let is_known = matches!(self.facts.borrow().get(&source), Some(Ok(_)));
                     if !is_known {
                         self.publish(source, Err(side.halt(error)));

@@ -1,4 +1,4 @@
-//! What each cluster has last said of its topics. An outage of one doesn't hold up the view of the other.
+//! The latest metadata of each cluster. An outage of one doesn't delay the view of the other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,36 +15,44 @@ use super::link::Halt;
 use crate::rules::Stop;
 use crate::{Error, Kind, Note, Selection};
 
-/// After this process has changed the cluster. It doubles up to `PAUSE_MIN`.
-const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(25);
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// The pause between refreshes after this process has changed the cluster. It doubles up to
+/// [`PAUSE_MIN`].
+const PAUSE_AFTER_CHANGE/*>REFRESH_PAUSE_AFTER_CHANGE*/: Duration = Duration::from_millis(25);
+/// The usual pause between two refreshes of a view.
+const PAUSE_MIN/*>REFRESH_PAUSE_MIN*/: Duration = Duration::from_secs(1);
+/// The longest pause between two refreshes, for a cluster that is slow to list.
+const PAUSE_MAX/*>REFRESH_PAUSE_MAX*/: Duration = Duration::from_secs(4);
 
-pub(crate) struct View {
+/// A snapshot of one cluster's metadata and mirror targets.
+pub(crate) struct View/*>ClusterView*/ {
     side: Side,
+    /// Whether the cluster is a corelog that supports mirror roles.
     has_roles: bool,
-    /// All views of one cluster share it.
+    /// Triggers an early refresh. All views of one cluster share it.
     changed: Arc<Notify>,
     pub(super) metadata: Metadata,
-    /// By name. They were listed after `metadata`.
+    /// The topics with a mirror target, by name. They were listed after `metadata`.
     pub(super) mirrors: BTreeMap<String, MirroredTopic>,
 }
 
-/// Which topics go from which cluster to which.
+/// One direction of mirroring: the selected topics, and the views of the sending and the receiving
+/// cluster.
 #[derive(Clone)]
-pub(crate) struct Direction {
-    pub(crate) from: watch::Receiver<Arc<View>>,
-    pub(crate) to: watch::Receiver<Arc<View>>,
+pub(crate) struct Direction/*>MirrorDirection*/ {
+    pub(crate) from/*>sender*/: watch::Receiver<Arc<View>>,
+    pub(crate) to/*>receiver*/: watch::Receiver<Arc<View>>,
     pub(crate) selection: Selection,
-    /// From promoted topics to their former source.
-    pub(crate) is_back: bool,
+    /// Whether records flow from promoted topics to their former source.
+    pub(crate) is_back/*>is_reverse*/: bool,
 }
 
 impl View {
-    pub(crate) async fn of(side: &Side, has_roles: bool) -> Result<Arc<Self>, Error> {
+    /// Reads the first view of a cluster.
+    pub(crate) async fn of/*>read_initial*/(side: &Side, has_roles: bool) -> Result<Arc<Self>, Error> {
         Self::read(side, has_roles, Arc::default()).await
     }
 
+    /// Reads the metadata of all topics, and then their mirror targets.
     async fn read(side: &Side, has_roles: bool, changed: Arc<Notify>) -> Result<Arc<Self>, Error> {
         let failed = |error| Error::of(error, format!("list the {}'s topics", side.name));
         let metadata = side
@@ -54,8 +62,8 @@ impl View {
             .map_err(failed)?;
         let mut mirrors = BTreeMap::new();
         if has_roles {
-            let all = side.client.mirrored_topics().await.map_err(failed)?;
-            mirrors.extend(all.into_iter().map(|topic| (topic.name.clone(), topic)));
+            let topics = side.client.mirrored_topics().await.map_err(failed)?;
+            mirrors.extend(topics.into_iter().map(|topic| (topic.name.clone(), topic)));
         }
         Ok(Arc::new(Self {
             side: side.clone(),
@@ -66,8 +74,9 @@ impl View {
         }))
     }
 
-    /// Ends only if the addresses lead to another cluster.
-    pub(crate) async fn follow(views: watch::Sender<Arc<Self>>) -> Result<(), Error> {
+    /// Keeps publishing new views. Ends only with an error, if the addresses lead to another
+    /// cluster.
+    pub(crate) async fn follow/*>refresh_periodically*/(views: watch::Sender<Arc<Self>>) -> Result<(), Error> {
         let mut pause = PAUSE_MIN;
         let mut pause_min = PAUSE_MIN;
         loop {
@@ -79,40 +88,43 @@ impl View {
             let started = Instant::now();
             match Self::read(&last.side, last.has_roles, Arc::clone(&last.changed)).await {
                 Ok(view) if view.cluster() != last.cluster() => {
-                    let why = format!(
+                    let message = format!(
                         "the {}'s address now leads to cluster {}, not to {}",
                         last.side.name,
                         view.cluster(),
                         last.cluster()
                     );
-                    return Err(Error::new(Kind::Refused, why));
+                    return Err(Error::new(Kind::Refused, message));
                 }
-                // A broker that is starting may know nothing yet.
+                // A broker that is starting may have no metadata yet.
                 Ok(view) if view.metadata.brokers.is_empty() => {}
                 Ok(view) => drop(views.send_replace(view)),
                 Err(error) => tracing::warn!("{error}"),
             }
-            // The list of a very large cluster is asked for less often.
+            // A very large cluster is listed less often, so that it takes about a fifth of the
+            // time.
             pause = (started.elapsed() * 4).clamp(pause_min, PAUSE_MAX);
         }
     }
 
-    /// The next views come sooner, so new partitions are mirrored as soon as they have leaders.
+    /// Makes the next refreshes come sooner, so that new partitions are mirrored as soon as they
+    /// have leaders.
     pub(super) fn expect_change(&self) {
         self.changed.notify_one();
     }
 
-    pub(super) fn cluster(&self) -> &str {
+    pub(super) fn cluster/*>cluster_id*/(&self) -> &str {
         self.metadata.cluster_id.as_deref().unwrap_or_default()
     }
 
-    /// Of the topic with this id.
-    pub(super) fn leader(&self, at: &TopicPartition, topic_id: TopicId) -> Result<Leader, Halt> {
-        let topic = self.metadata.topics.get(&at.topic).ok_or(Stop::Deleted)?;
+    /// Returns a partition's leader. Fails if the partition is offline, or its topic is missing or
+    /// has an id other than `topic_id`.
+    pub(super) fn leader(&self, topic_partition: &TopicPartition, topic_id: TopicId) -> Result<Leader, Halt> {
+        let topic = self.metadata.topics.get(&topic_partition.topic).ok_or(Stop::Deleted)?;
         if topic.error.is_none() && topic.id != topic_id {
             return Err(Stop::Recreated.into());
         }
-        let leader = topic.partitions.get(&at.partition).and_then(|partition| {
+        let leader = topic.partitions.get(&topic_partition.partition).and_then(|partition| {
             let address = self.metadata.brokers.get(&partition.leader?)?.address();
             Some(Leader {
                 address,
@@ -123,14 +135,15 @@ impl View {
         leader.ok_or_else(|| self.offline())
     }
 
-    pub(super) fn offline(&self) -> Halt {
+    /// Returns the error for a partition without a leader in this cluster.
+    pub(super) fn offline/*>offline_error*/(&self) -> Halt {
         Halt::Retry(format!(
             "the partition is offline at the {}",
             self.side.name
         ))
     }
 
-    /// None if the name belongs to no topic with this id.
+    /// Returns a topic's number of partitions, or `None` if no topic has this name and id.
     pub(super) fn partition_count(&self, name: &str, id: TopicId) -> Option<i32> {
         let topic = self
             .metadata
@@ -140,12 +153,14 @@ impl View {
         i32::try_from(topic.partitions.len()).ok()
     }
 
+    /// Returns whether the note of the other cluster's `topic` names this cluster as its source.
     pub(super) fn is_source_of(&self, topic: &MirroredTopic) -> bool {
         Note::of(&topic.target).is_ok_and(|note| note.source_cluster == self.cluster())
     }
 }
 
 impl Direction {
+    /// Returns the latest views of the sending and the receiving cluster, in this order.
     pub(super) fn views(&self) -> (Arc<View>, Arc<View>) {
         (
             Arc::clone(&self.from.borrow()),
@@ -153,27 +168,27 @@ impl Direction {
         )
     }
 
-    /// The receiving cluster's topics that this process serves.
+    /// Returns the receiving cluster's topics that this process serves in this direction.
     pub(crate) fn topics(&self) -> Vec<MirroredTopic> {
-        let (from, to) = self.views();
-        let goes_back = |topic: &MirroredTopic| {
-            let promoted = from
+        let (sender, receiver) = self.views();
+        let is_reversed = |topic: &MirroredTopic| {
+            let promoted = sender
                 .mirrors
                 .get(&topic.name)
-                .filter(|of| of.id == topic.target.source);
+                .filter(|primary| primary.id == topic.target.source);
             topic.target.role == Role::Mirror
-                && promoted.is_some_and(|of| of.target.reverse && of.target.role != Role::Mirror)
+                && promoted.is_some_and(|primary| primary.target.reverse && primary.target.role != Role::Mirror)
         };
-        let selected = to
+        let selected = receiver
             .mirrors
             .values()
             .filter(|topic| self.selection.matches(&topic.name));
         selected
             .filter(|topic| {
                 if self.is_back {
-                    goes_back(topic)
+                    is_reversed(topic)
                 } else {
-                    from.is_source_of(topic)
+                    sender.is_source_of(topic)
                 }
             })
             .cloned()

@@ -1,4 +1,5 @@
-//! One round over all groups: their offsets in both clusters, then the log ends, then the writes.
+//! One round over all groups: it reads their offsets in both clusters, then the log ends, and then
+//! writes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,32 +21,34 @@ use crate::difference::Scope;
 use crate::record::partitions_of;
 use crate::{Difference, DifferenceKind, Error, Severity};
 
-const GROUPS_AT_ONCE: usize = 64;
+const GROUPS_AT_ONCE/*>CONCURRENT_GROUPS_MAX*/: usize = 64;
 
 /// Compares the groups of two clusters in one direction, once or repeatedly.
 #[derive(Default)]
 pub(crate) struct GroupComparison {
-    /// A listing lacks the groups of a coordinator that is away. So a group stays until its own
-    /// coordinator reports that it reads none of the topics.
+    /// The tracked groups, by id. A listing lacks the groups of an unavailable coordinator, so a
+    /// group stays until its own coordinator reports that it reads none of the topics.
     groups: BTreeMap<String, Group>,
 }
 
-/// The result of one round.
+/// The result of one round that compares the groups of two clusters.
 pub(crate) struct GroupFindings {
     pub differences: Vec<Difference>,
     /// The groups that read a topic of the scope.
     pub groups: Vec<ComparedGroup>,
-    /// Groups may be missing.
+    /// Whether `groups` may be incomplete.
     pub is_partial: bool,
-    /// When the round started to read the groups.
+    /// The time at which the round started to read the groups.
     pub read_at: Instant,
 }
 
+/// The result of the comparison for one group.
 pub(crate) struct ComparedGroup {
     pub id: String,
-    /// All topics that it reads, also outside of the scope.
+    /// All topics that the group reads, including those outside the scope.
     pub topics: BTreeSet<String>,
-    /// Why it is not safe to move. None if its members, offsets and settings allow that.
+    /// The reason why the group is not safe to move, or `None` if its members, offsets and settings
+    /// allow that.
     pub obstacle: Option<String>,
 }
 
@@ -56,12 +59,13 @@ impl GroupComparison {
     }
 
     /// Writes offsets and settings to the new primary, and returns the differences that remain.
-    pub(crate) async fn carry_over(&mut self, scope: &Scope<'_>) -> Result<GroupFindings, Error> {
+    pub(crate) async fn carry_over/*>sync*/(&mut self, scope: &Scope<'_>) -> Result<GroupFindings, Error> {
         self.run(scope, Mode::CarryOver).await
     }
 
-    async fn run(&mut self, scope: &Scope<'_>, mode: Mode) -> Result<GroupFindings, Error> {
-        let mut found = GroupFindings {
+    /// Lists, reads, reconciles and assesses all groups.
+    async fn run/*>run_round*/(&mut self, scope: &Scope<'_>, mode: Mode) -> Result<GroupFindings, Error> {
+        let mut result = GroupFindings {
             differences: Vec::new(),
             groups: Vec::new(),
             is_partial: false,
@@ -69,11 +73,11 @@ impl GroupComparison {
         };
         let Some(mut round) = RoundContext::of(scope, mode).await? else {
             self.groups.clear();
-            return Ok(found);
+            return Ok(result);
         };
-        self.list(&round, &mut found.differences).await?;
-        found.is_partial = !found.differences.is_empty();
-        found.read_at = Instant::now();
+        self.list(&round, &mut result.differences).await?;
+        result.is_partial = !result.differences.is_empty();
+        result.read_at = Instant::now();
         if self
             .groups
             .values()
@@ -89,24 +93,25 @@ impl GroupComparison {
         let round = Arc::new(round);
         self.read(&round).await;
         self.reconcile(&round).await?;
-        self.judge(&round, &mut found).await?;
+        self.judge(&round, &mut result).await?;
         self.groups.retain(|_, group| group.is_concerned(&round));
-        Ok(found)
+        Ok(result)
     }
 
-    /// The receiver's listing has the groups that the sender has deleted, hides, or can't serve.
-    async fn list(
+    /// Starts a round by listing the groups of both clusters. The receiver's listing has the groups
+    /// that the sender has deleted, hides, or can't serve.
+    async fn list/*>list_both_clusters*/(
         &mut self,
         round: &RoundContext,
-        gaps: &mut Vec<Difference>,
+        listing_failures: &mut Vec<Difference>,
     ) -> Result<(), Error> {
         self.groups.values_mut().for_each(Group::begin_round);
-        for listed in list_groups(&round.sides.to, gaps).await? {
+        for listed in list_groups(&round.sides.to, listing_failures).await? {
             let group = self.entry(&listed.id);
             group.kind = GroupKind::of(&listed);
             group.receiver.add_listing(&listed);
         }
-        for listed in list_groups(&round.sides.from, gaps).await? {
+        for listed in list_groups(&round.sides.from, listing_failures).await? {
             let group = self.entry(&listed.id);
             group.kind = GroupKind::of(&listed);
             group.sender.add_listing(&listed);
@@ -114,7 +119,8 @@ impl GroupComparison {
         Ok(())
     }
 
-    async fn read(&mut self, round: &Arc<RoundContext>) {
+    /// Reads the members and offsets of all groups, with bounded concurrency.
+    async fn read/*>read_groups*/(&mut self, round: &Arc<RoundContext>) {
         let ids: Vec<_> = self.groups.keys().cloned().collect();
         for ids in ids.chunks(GROUPS_AT_ONCE) {
             let mut tasks = JoinSet::new();
@@ -142,30 +148,30 @@ impl GroupComparison {
                 ids.push(group.id.clone());
             }
         }
-        let mut open = Arc::new(Open::new());
+        let mut active = Arc::new(Open::new());
         if !ids.is_empty() && !round.translates_offsets {
-            open = Arc::new(round.sides.open(&round.roles, &round.topics).await?);
+            active = Arc::new(round.sides.open(&round.roles, &round.topics).await?);
         }
         for ids in ids.chunks(GROUPS_AT_ONCE) {
-            // This round has read offset 10 and waited. Meanwhile a switch has committed 20, and
-            // the group has moved. The switch's first step changed the topic's record, so this
-            // round leaves the topic alone.
-            let now = round.sides.roles().await?;
-            let until = Instant::now() + GROUP_WAIT_MAX;
-            Arc::make_mut(&mut open).retain(|at, _| round.roles.agree(&now, &at.topic));
+            // Suppose that this round has read offset 10 and waited. Meanwhile a switch has
+            // committed 20, and the group has moved. The switch's first step changed the topic's
+            // revision, so this round skips the topic.
+            let current = round.sides.roles().await?;
+            let deadline = Instant::now() + GROUP_WAIT_MAX;
+            Arc::make_mut(&mut active).retain(|partition, _| round.roles.agree(&current, &partition.topic));
             let mut tasks = JoinSet::new();
             for mut group in self.lend(ids) {
                 let round = Arc::clone(round);
-                let open = Arc::clone(&open);
+                let active = Arc::clone(&active);
                 tasks.spawn(async move {
-                    group.decide(&round, &open);
-                    let done = match round.mode {
-                        Mode::Compare => timeout_at(until, group.check_deletion(&round)).await,
+                    group.decide(&round, &active);
+                    let result = match round.mode {
+                        Mode::Compare => timeout_at(deadline, group.check_deletion(&round)).await,
                         Mode::CarryOver => {
-                            timeout_at(until, group.deliver(&round, &open, until)).await
+                            timeout_at(deadline, group.deliver(&round, &active, deadline)).await
                         }
                     };
-                    group.failure = GroupFailure::of(done, "updated", &round.sides.to);
+                    group.failure = GroupFailure::of(result, "updated", &round.sides.to);
                     group
                 });
             }
@@ -174,51 +180,55 @@ impl GroupComparison {
         Ok(())
     }
 
-    async fn judge(&self, round: &RoundContext, found: &mut GroupFindings) -> Result<(), Error> {
-        let mut read: Vec<_> = self.groups.values().collect();
-        read.retain(|group| group.failure.is_none() && group.is_concerned(round));
-        found.differences.extend(unknown_authors(&read));
-        let lost = lost_ranges(&read, round).await?;
+    /// Reconciles the groups' settings, and adds each group's differences and obstacle to `result`.
+    async fn judge/*>collect_findings*/(&self, round: &RoundContext, result: &mut GroupFindings) -> Result<(), Error> {
+        let mut readable: Vec<_> = self.groups.values().collect();
+        readable.retain(|group| group.failure.is_none() && group.is_concerned(round));
+        result.differences.extend(unknown_authors(&readable));
+        let lost = lost_ranges(&readable, round).await?;
         // The defaults of a group that the sender doesn't have must replace no setting.
-        read.retain(|group| group.sender.topics().next().is_some());
-        let mut of_settings = settings::reconcile(&read, round).await?;
+        readable.retain(|group| group.sender.topics().next().is_some());
+        let mut settings_findings = settings::reconcile(&readable, round).await?;
         for group in self.groups.values() {
             let mut findings = findings::of_group(group, round, &lost);
             if group.failure.is_none() {
                 findings.extend(stranded_commit(group, round));
             }
-            findings.extend(of_settings.remove(&group.id).unwrap_or_default());
+            findings.extend(settings_findings.remove(&group.id).unwrap_or_default());
             if group.is_concerned(round) {
-                found.groups.push(ComparedGroup {
+                result.groups.push(ComparedGroup {
                     id: group.id.clone(),
                     topics: group.topics.clone(),
                     obstacle: obstacle(group, &findings, round),
                 });
             } else if let Some(failure) = &group.failure {
-                found.is_partial |= failure.cause != FailureCause::Unreadable;
+                result.is_partial |= failure.cause != FailureCause::Unreadable;
             }
-            found.differences.extend(
+            result.differences.extend(
                 findings
                     .into_iter()
-                    .map(|one| one.into_difference(&group.id)),
+                    .map(|finding| finding.into_difference(&group.id)),
             );
         }
         Ok(())
     }
 
+    /// Returns the tracked group with this id, after adding it if it is new.
     fn entry(&mut self, id: &str) -> &mut Group {
         self.groups
             .entry(id.to_owned())
             .or_insert_with(|| Group::new(id))
     }
 
-    fn lend(&mut self, ids: &[String]) -> Vec<Group> {
+    /// Removes these groups, so that tasks can own them.
+    fn lend/*>take_groups*/(&mut self, ids: &[String]) -> Vec<Group> {
         ids.iter().filter_map(|id| self.groups.remove(id)).collect()
     }
 
-    async fn take_back(&mut self, mut tasks: JoinSet<Group>) {
-        while let Some(ended) = tasks.join_next().await {
-            match ended {
+    /// Waits for the tasks, and tracks the groups that they return again.
+    async fn take_back/*>restore_groups*/(&mut self, mut tasks: JoinSet<Group>) {
+        while let Some(result) = tasks.join_next().await {
+            match result {
                 Ok(group) => self.groups.insert(group.id.clone(), group),
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down.
@@ -228,8 +238,9 @@ impl GroupComparison {
     }
 }
 
-/// The gravest finding. A group moves as a whole, so here the members of other topics count too.
-fn obstacle(group: &Group, findings: &[Finding], round: &RoundContext) -> Option<String> {
+/// Returns the most severe reason why a group is not safe to move. A group moves as a whole, so
+/// members that read other topics count too.
+fn obstacle/*>find_obstacle*/(group: &Group, findings: &[Finding], round: &RoundContext) -> Option<String> {
     let members = group.sender.members.count();
     if members > 0 && group.failure.is_none() {
         return Some(findings::members_obstacle(group, members, round));
@@ -243,32 +254,35 @@ fn obstacle(group: &Group, findings: &[Finding], round: &RoundContext) -> Option
     )
 }
 
-fn unknown_authors(groups: &[&Group]) -> Option<Difference> {
+/// Returns a warning if the destination doesn't store who has committed an offset.
+fn unknown_authors/*>unknown_authors_warning*/(groups: &[&Group]) -> Option<Difference> {
     groups.iter().any(|group| group.notes.is_none()).then(|| {
         let message = "the destination stores no authors of offsets below feature level 7, so a group that was reset or deleted may keep a higher offset";
         Difference::new(DifferenceKind::Groups, Severity::Warning, message).with_remedy("Upgrade the destination, and run 'corelog cluster upgrade finalize' there.")
     })
 }
 
-/// Reads the receiver's log starts first, so that a deletion in both clusters is no difference.
-async fn lost_ranges(groups: &[&Group], round: &RoundContext) -> Result<LostRanges, Error> {
+/// Returns the offsets that only the receiver has deleted, in the partitions that these groups
+/// read. It reads the receiver's log starts first, so that a deletion in both clusters is no
+/// difference.
+async fn lost_ranges/*>read_lost_ranges*/(groups: &[&Group], round: &RoundContext) -> Result<LostRanges, Error> {
     let mut partitions = BTreeSet::new();
     for group in groups {
         let positioned = group
             .decisions
             .iter()
-            .filter(|(_, one)| one.position.is_some());
-        partitions.extend(positioned.map(|(at, _)| at.clone()));
+            .filter(|(_, decision)| decision.position.is_some());
+        partitions.extend(positioned.map(|(partition, _)| partition.clone()));
     }
-    let mut held = round.sides.to.starts(partitions).await?;
-    held.retain(|_, start| start.0 > 0);
-    let sent = round
+    let mut receiver_starts = round.sides.to.starts(partitions).await?;
+    receiver_starts.retain(|_, start| start.0 > 0);
+    let sender_starts = round
         .sides
         .from
-        .starts(held.keys().cloned().collect())
+        .starts(receiver_starts.keys().cloned().collect())
         .await?;
-    Ok(held
+    Ok(receiver_starts
         .into_iter()
-        .filter_map(|(at, end)| sent.get(&at).map(|start| (at, *start..end)))
+        .filter_map(|(partition, end)| sender_starts.get(&partition).map(|start| (partition, *start..end)))
         .collect())
 }

@@ -10,36 +10,41 @@ use super::side::Side;
 use crate::Error;
 use crate::difference::{Scope, SwitchDirection};
 
+/// Whether a round over the groups may write.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
+pub(super) enum Mode/*>RoundMode*/ {
+    /// The round only finds differences.
     Compare,
-    CarryOver,
+    /// The round also writes offsets and settings to the receiver.
+    CarryOver/*>Sync*/,
 }
 
+/// The clusters, topics and flags of one round over the groups.
 pub(super) struct RoundContext {
     pub sides: Direction,
     pub direction: SwitchDirection,
     pub mode: Mode,
-    /// The round belongs to `promote` or `failback`, and not to `run`.
+    /// Whether the round belongs to `promote` or `failback`, and not to `mirror run`.
     pub is_switch: bool,
-    /// `failback --new-offsets` writes the offsets itself.
+    /// Whether the round belongs to `failback --new-offsets`, which writes the offsets itself.
     pub translates_offsets: bool,
     /// The topics whose offsets go to the receiver.
     pub topics: BTreeSet<String>,
-    /// Writable topics whose way back begins. The round only notes their offsets at the source,
-    /// which the way back may then replace.
+    /// The writable topics whose reverse mirroring is starting. The round only notes their offsets
+    /// at the source, which reverse mirroring may then replace.
     pub reversed_topics: BTreeSet<String>,
-    /// The destination's ids of both kinds of topics.
-    pub ids: BTreeMap<String, TopicId>,
-    /// The topics' records before any group was read.
-    pub roles: Roles,
+    /// The destination's ids of `topics` and `reversed_topics`.
+    pub ids/*>topic_ids*/: BTreeMap<String, TopicId>,
+    /// The mirror targets of both clusters before any group was read.
+    pub roles/*>targets*/: Roles,
     /// The sender's last stable offsets before any group was read. Empty without share groups.
     pub ends_before: BTreeMap<TopicPartition, Offset>,
 }
 
 impl RoundContext {
-    /// None if no topic of the scope concerns groups.
-    pub(super) async fn of(scope: &Scope<'_>, mode: Mode) -> Result<Option<Self>, Error> {
+    /// Selects the round's topics, and reads their targets. Returns `None` if no topic of the scope
+    /// concerns groups.
+    pub(super) async fn of/*>prepare*/(scope: &Scope<'_>, mode: Mode) -> Result<Option<Self>, Error> {
         let is_forward = scope.direction == SwitchDirection::ToDestination;
         let flags = scope.switch.unwrap_or_default();
         let reverses = is_forward && flags.reverse;
@@ -59,12 +64,12 @@ impl RoundContext {
         if ids.is_empty() {
             return Ok(None);
         }
-        let mut from = Side::new(&scope.sides.source, "source");
-        let mut to = Side::new(&scope.sides.destination, "destination");
+        let mut sender = Side::new(&scope.sides.source, "source");
+        let mut receiver = Side::new(&scope.sides.destination, "destination");
         if !is_forward {
-            std::mem::swap(&mut from, &mut to);
+            std::mem::swap(&mut sender, &mut receiver);
         }
-        let sides = Direction { from, to };
+        let sides = Direction { from: sender, to: receiver };
         Ok(Some(Self {
             roles: sides.roles().await?,
             sides,
@@ -79,7 +84,7 @@ impl RoundContext {
         }))
     }
 
-    /// The cluster that stores the notes.
+    /// Returns the destination, which stores the notes in both directions.
     pub(super) fn destination(&self) -> &Side {
         match self.direction {
             SwitchDirection::ToDestination => &self.sides.to,
@@ -87,7 +92,8 @@ impl RoundContext {
         }
     }
 
-    /// A switch waits for transactions that commit offsets. `run` can't: a busy group always has one.
+    /// Returns the isolation for reading the sender's offsets. A switch waits for transactions that
+    /// commit offsets. `mirror run` can't, because a busy group always has one.
     pub(super) fn isolation(&self) -> Isolation {
         if self.is_switch {
             Isolation::Committed

@@ -1,4 +1,4 @@
-//! Carries out the decisions about one group: first the notes, then the offsets.
+//! Applies the decisions about one group: it writes first the notes, then the offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,16 +14,17 @@ use super::note::OffsetNote;
 use super::rule::{OffsetState, OffsetWrite};
 use super::view::GroupKind;
 
-type Writes = BTreeMap<TopicPartition, OffsetWrite>;
+/// The changes to one group's offsets at the receiver.
+type Writes/*>OffsetWrites*/ = BTreeMap<TopicPartition, OffsetWrite>;
 
 impl Group {
-    /// Writes what the decisions ask for, and decides again by what the receiver then has.
-    /// No unconditional write starts after `until`.
-    pub(super) async fn deliver(
+    /// Writes the decided notes and offsets, and decides again from what the receiver then has. No
+    /// unconditional write starts after `deadline`.
+    pub(super) async fn deliver/*>apply_decisions*/(
         &mut self,
         round: &RoundContext,
-        open: &Open,
-        until: Instant,
+        active: &Open,
+        deadline: Instant,
     ) -> Result<(), ClientError> {
         if !self.store_notes(round).await? {
             // Another process has worked on the group since it was read.
@@ -39,11 +40,11 @@ impl Group {
         if self.receiver.authors.is_some() {
             self.write_conditionally(round, writes).await?;
             self.read_held_offsets(round).await?;
-            self.decide(round, open);
+            self.decide(round, active);
             return Ok(());
         }
-        // This receiver has no conditional write. A fresh read narrows the time for a race.
-        let now = self
+        // This receiver has no conditional write. A fresh read narrows the window for a race.
+        let current = self
             .kind
             .read_offsets(
                 &round.sides.to.client,
@@ -52,15 +53,16 @@ impl Group {
                 Isolation::Uncommitted,
             )
             .await?;
-        writes.retain(|at, _| now.commits.get(at) == self.receiver.offsets.commits.get(at));
-        if Instant::now() >= until {
+        writes.retain(|partition, _| current.commits.get(partition) == self.receiver.offsets.commits.get(partition));
+        if Instant::now() >= deadline {
             return Ok(());
         }
         if let Err(error) = self.write_unconditionally(round, &writes).await {
+            // A consumer group's failed write is harmless if it only renewed equal offsets.
             let is_needed = self
                 .decisions
                 .values()
-                .any(|one| one.state == OffsetState::Pending);
+                .any(|decision| decision.state == OffsetState::Pending);
             return if is_needed || self.kind == GroupKind::Share {
                 Err(error)
             } else {
@@ -77,21 +79,22 @@ impl Group {
                 Isolation::Uncommitted,
             )
             .await?;
-        self.decide(round, open);
-        for at in writes.keys() {
-            if let Some(note) = self.decisions.get_mut(at).and_then(|one| one.note.as_mut()) {
+        self.decide(round, active);
+        for partition in writes.keys() {
+            if let Some(note) = self.decisions.get_mut(partition).and_then(|decision| decision.note.as_mut()) {
                 note.is_earlier = false;
             }
         }
         self.store_notes(round).await.map(drop)
     }
 
-    /// Finds out before the fence whether the ACLs allow a due deletion, by one of no partitions.
-    pub(super) async fn check_deletion(&self, round: &RoundContext) -> Result<(), ClientError> {
+    /// Checks before fencing that the ACLs allow a pending deletion of offsets, by requesting one
+    /// for no partitions.
+    pub(super) async fn check_deletion/*>check_may_delete*/(&self, round: &RoundContext) -> Result<(), ClientError> {
         let is_due = self
             .decisions
             .values()
-            .any(|one| one.write == Some(OffsetWrite::Delete));
+            .any(|decision| decision.write == Some(OffsetWrite::Delete));
         if !is_due || self.receiver.authors.is_some() {
             return Ok(());
         }
@@ -107,15 +110,16 @@ impl Group {
         }
     }
 
+    /// Returns the offsets to commit or delete in this round.
     fn due_writes(&self, round: &RoundContext) -> Writes {
         // Kafka expires an offset by the time of its commit, so a switch repeats the equal ones.
         let renews =
             round.is_switch && self.receiver.authors.is_none() && self.kind != GroupKind::Share;
-        let due = self.decisions.iter().filter_map(|(at, decision)| {
+        let due = self.decisions.iter().filter_map(|(partition, decision)| {
             let earlier = self
                 .earlier_decisions
-                .get(at)
-                .and_then(|one| one.write.as_ref());
+                .get(partition)
+                .and_then(|previous| previous.write.as_ref());
             let write = match &decision.write {
                 // A deleted topic may lose its offsets before the metadata shows the deletion. A
                 // standby must keep them, so `run` waits for a second round.
@@ -125,16 +129,17 @@ impl Group {
                     return None;
                 }
                 None if renews && decision.state == OffsetState::Equal => {
-                    OffsetWrite::Commit(self.receiver.offsets.commits.get(at)?.clone())
+                    OffsetWrite::Commit(self.receiver.offsets.commits.get(partition)?.clone())
                 }
                 write => write.clone()?,
             };
-            Some((at.clone(), write))
+            Some((partition.clone(), write))
         });
         due.collect()
     }
 
-    /// Returns false if another process has changed one of the notes.
+    /// Stores the changed notes by compare-and-set. Returns `false` if another process has changed
+    /// one of them.
     async fn store_notes(&mut self, round: &RoundContext) -> Result<bool, ClientError> {
         let changes = self.change_notes(round);
         round
@@ -144,7 +149,8 @@ impl Group {
             .await
     }
 
-    fn change_notes(&mut self, round: &RoundContext) -> Vec<OffsetNoteChange> {
+    /// Updates the notes in memory from the decisions, and returns the changes to store.
+    fn change_notes/*>update_notes*/(&mut self, round: &RoundContext) -> Vec<OffsetNoteChange> {
         let Some(notes) = &mut self.notes else {
             return Vec::new();
         };
@@ -152,20 +158,20 @@ impl Group {
             .decisions
             .iter()
             .filter(|(_, decision)| !decision.is_deferred);
-        let decided = decided.map(|(at, decision)| (at, decision.note.clone()));
+        let decided = decided.map(|(partition, decision)| (partition, decision.note.clone()));
         let reversed = self
             .sender
             .offsets
             .commits
             .iter()
-            .filter(|(at, _)| round.reversed_topics.contains(&at.topic));
+            .filter(|(partition, _)| round.reversed_topics.contains(&partition.topic));
         let reversed: Vec<_> = reversed
-            .map(|(at, (offset, _))| {
+            .map(|(partition, (offset, _))| {
                 let stored = notes
-                    .get(at)
+                    .get(partition)
                     .and_then(|note| OffsetNote::decode(note, round.direction));
                 (
-                    at,
+                    partition,
                     Some(OffsetNote {
                         reversed: Some(offset.0),
                         ..stored.unwrap_or_default()
@@ -173,13 +179,13 @@ impl Group {
                 )
             })
             .collect();
-        let changes = decided.chain(reversed).filter_map(|(at, note)| {
-            let topic = *round.ids.get(&at.topic)?;
+        let changes = decided.chain(reversed).filter_map(|(partition, note)| {
+            let topic = *round.ids.get(&partition.topic)?;
             let note = note.map_or_else(Vec::new, |note| note.encode(round.direction));
-            let expected = notes.insert(at.clone(), note.clone()).unwrap_or_default();
+            let expected = notes.insert(partition.clone(), note.clone()).unwrap_or_default();
             (note != expected).then_some(OffsetNoteChange {
                 topic,
-                partition: at.partition,
+                partition: partition.partition,
                 expected,
                 note,
             })
@@ -187,23 +193,25 @@ impl Group {
         changes.collect()
     }
 
+    /// Writes offsets with MirrorOffsets. Each write applies only if the topic's revision and the
+    /// offset are still as they were read.
     async fn write_conditionally(
         &self,
         round: &RoundContext,
         writes: Writes,
     ) -> Result<(), ClientError> {
         let mut changes = Vec::new();
-        for (at, write) in writes {
-            changes.extend(round.roles.flowing(&at.topic).map(|topic| {
+        for (partition, write) in writes {
+            changes.extend(round.roles.flowing(&partition.topic).map(|topic| {
                 MirroredOffsetChange {
                     topic: topic.id,
-                    partition: at.partition,
+                    partition: partition.partition,
                     revision: topic.target.revision,
                     expected: self
                         .receiver
                         .offsets
                         .commits
-                        .get(&at)
+                        .get(&partition)
                         .map(|(offset, _)| *offset),
                     commit: match write {
                         OffsetWrite::Commit(commit) => Some(commit),
@@ -220,7 +228,8 @@ impl Group {
             .await
     }
 
-    /// Commits before it deletes, because a deletion needs a further ACL.
+    /// Writes offsets with Kafka's ordinary requests. It commits before it deletes, because a
+    /// deletion needs an additional ACL.
     async fn write_unconditionally(
         &self,
         round: &RoundContext,
@@ -229,10 +238,10 @@ impl Group {
         let client = &round.sides.to.client;
         let mut commits = Vec::new();
         let mut deleted = Vec::new();
-        for (at, write) in writes {
+        for (partition, write) in writes {
             match write {
-                OffsetWrite::Commit(commit) => commits.push((at.clone(), commit.clone())),
-                OffsetWrite::Delete => deleted.push(at.clone()),
+                OffsetWrite::Commit(commit) => commits.push((partition.clone(), commit.clone())),
+                OffsetWrite::Delete => deleted.push(partition.clone()),
             }
         }
         let mut outcomes = match self.kind {
@@ -240,7 +249,7 @@ impl Group {
             GroupKind::Share => {
                 let starts = commits
                     .into_iter()
-                    .map(|(at, (start, _))| (at, start))
+                    .map(|(partition, (start, _))| (partition, start))
                     .collect();
                 client.set_share_starts(&self.id, starts).await?
             }
@@ -250,7 +259,7 @@ impl Group {
         };
         if self.kind == GroupKind::Share {
             // Only whole topics can be deleted. The next round restores their other partitions.
-            let topics: BTreeSet<_> = deleted.into_iter().map(|at| at.topic).collect();
+            let topics: BTreeSet<_> = deleted.into_iter().map(|partition| partition.topic).collect();
             for topic in topics {
                 client.delete_share_starts(&self.id, &topic).await?;
             }

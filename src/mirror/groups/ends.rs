@@ -12,28 +12,34 @@ use super::side::{Side, Targets};
 use crate::Error;
 use crate::record::partitions_of;
 
-/// A partition with less lag keeps up. A round waits at most so long for such partitions.
+/// The lag below which a partition keeps up. It is also the longest that a round waits for such
+/// partitions.
 const LAG_MAX: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(200);
+/// The pause between checks of whether the mirrors have reached the sender's log ends.
+const POLL/*>POLL_INTERVAL*/: Duration = Duration::from_millis(200);
 
-/// Only these partitions get offsets.
-pub(super) type Open = BTreeMap<TopicPartition, Ends>;
+/// The partitions that are being mirrored, with their log ends. Only they get group offsets.
+pub(super) type Open/*>ActivePartitions*/ = BTreeMap<TopicPartition, Ends>;
 
-/// Records and offsets go from one side to the other.
+/// The cluster that records and group offsets come from, and the one that they go to.
 #[derive(Clone)]
-pub(super) struct Direction {
-    pub from: Side,
-    pub to: Side,
+pub(super) struct Direction/*>OffsetFlow*/ {
+    pub from/*>sender*/: Side,
+    pub to/*>receiver*/: Side,
 }
 
-/// The topics' records in both clusters, at one moment.
-pub(super) struct Roles {
-    from: Option<Targets>,
-    to: Option<Targets>,
+/// The mirror targets of both clusters at one moment.
+pub(super) struct Roles/*>TargetSnapshot*/ {
+    /// The sender's targets, or `None` if it has no mirror roles.
+    from/*>sender*/: Option<Targets>,
+    /// The receiver's targets, or `None` if it has no mirror roles.
+    to/*>receiver*/: Option<Targets>,
 }
 
-struct Progress {
-    copied: Offset,
+/// The extent to which one partition is mirrored.
+struct Progress/*>ReceiverProgress*/ {
+    copied/*>mirrored_end*/: Offset,
+    /// The mirror process's latest report, and its age.
     report: Option<(MirrorReport, Duration)>,
 }
 
@@ -46,10 +52,11 @@ impl Roles {
         self.from.is_some() && self.to.is_some()
     }
 
-    /// The record that sends the topic in this direction. On the way back to Kafka, the sender has it.
-    pub(super) fn flowing(&self, name: &str) -> Option<&MirroredTopic> {
+    /// Returns the topic with its target, if it is mirrored in this direction. The target is the
+    /// receiver's, or the sender's if the receiver is Kafka.
+    pub(super) fn flowing/*>mirrored_topic*/(&self, name: &str) -> Option<&MirroredTopic> {
         match &self.to {
-            Some(to) => to
+            Some(targets) => targets
                 .get(name)
                 .filter(|topic| topic.target.role == Role::Mirror),
             None => self
@@ -60,8 +67,8 @@ impl Roles {
         }
     }
 
-    /// No command has touched the topic between the two moments.
-    pub(super) fn agree(&self, later: &Self, name: &str) -> bool {
+    /// Returns whether the topic has the same ids and revisions in the `later` snapshot.
+    pub(super) fn agree/*>is_unchanged*/(&self, later: &Self, name: &str) -> bool {
         let version = |targets: &Option<Targets>| {
             let topic = targets.as_ref()?.get(name)?;
             Some((topic.id, topic.target.revision))
@@ -71,7 +78,8 @@ impl Roles {
 }
 
 impl Progress {
-    /// The lag, if a process vouches that both logs have the same history.
+    /// Returns the lag if a mirror process has recently reported the partition as running, which
+    /// confirms that both logs have the same history.
     fn lag(&self) -> Option<Duration> {
         let (report, age) = self.report.as_ref()?;
         (report.state == CopyState::Running && *age < MirrorReport::SILENCE_MAX)
@@ -80,88 +88,94 @@ impl Progress {
 }
 
 impl Direction {
-    pub(super) async fn roles(&self) -> Result<Roles, Error> {
+    /// Reads the current mirror targets of both clusters.
+    pub(super) async fn roles/*>read_targets*/(&self) -> Result<Roles, Error> {
         Ok(Roles {
             from: self.from.targets().await?,
             to: self.to.targets().await?,
         })
     }
 
-    /// Reads the source's ends, and waits until the partitions that keep up have reached them. The caller has read the
-    /// groups' offsets before, so an application's output arrives before its input counts as read.
-    pub(super) async fn open(
+    /// Reads the sender's log ends, waits until the partitions that keep up have reached them, and
+    /// returns all partitions that are being mirrored.
+    ///
+    /// The caller has read the groups' offsets before, so an application's output arrives before
+    /// its input counts as read.
+    pub(super) async fn open/*>await_active_partitions*/(
         &self,
-        roles: &Roles,
+        targets: &Roles,
         names: &BTreeSet<String>,
     ) -> Result<Open, Error> {
         let mut topics: Vec<_> = names
             .iter()
-            .filter_map(|name| roles.flowing(name))
+            .filter_map(|name| targets.flowing(name))
             .cloned()
             .collect();
-        let from = self.from.metadata(&topics).await?;
-        let to = self.to.metadata(&topics).await?;
+        let sender = self.from.metadata(&topics).await?;
+        let receiver = self.to.metadata(&topics).await?;
         // A topic that was created again or truncated may not have been reported as stopped yet.
-        let other = if roles.to.is_some() { from } else { to };
+        let other = if targets.to.is_some() { sender } else { receiver };
         topics.retain(|topic| {
             other
                 .topics
                 .get(&topic.name)
-                .is_some_and(|found| found.id == topic.target.source)
+                .is_some_and(|metadata| metadata.id == topic.target.source)
         });
         let partitions: Vec<_> = topics.iter().flat_map(partitions_of).collect();
-        let mut progress = self.progress(roles, &partitions).await?;
+        let mut progress = self.progress(targets, &partitions).await?;
         let ends = self.from.ends(&partitions).await;
-        progress.retain(|at, progress| ends.get(at).is_some_and(|end| progress.copied <= *end));
+        progress.retain(|partition, progress| ends.get(partition).is_some_and(|end| progress.copied <= *end));
 
-        let mut open = Open::new();
+        let mut active = Open::new();
         let deadline = Instant::now() + LAG_MAX;
         loop {
             let mut awaited = Vec::new();
-            for (at, one) in progress {
-                let (Some(lag), Some(&source)) = (one.lag(), ends.get(&at)) else {
+            for (partition, current) in progress {
+                let (Some(lag), Some(&source)) = (current.lag(), ends.get(&partition)) else {
                     continue;
                 };
-                if one.copied < source && lag < LAG_MAX && Instant::now() < deadline {
-                    awaited.push(at);
+                if current.copied < source && lag < LAG_MAX && Instant::now() < deadline {
+                    awaited.push(partition);
                 } else {
-                    open.insert(
-                        at,
+                    active.insert(
+                        partition,
                         Ends {
                             source,
-                            copied: one.copied,
+                            copied: current.copied,
                         },
                     );
                 }
             }
             if awaited.is_empty() {
-                return Ok(open);
+                return Ok(active);
             }
             sleep(POLL).await;
-            progress = self.progress(roles, &awaited).await?;
+            progress = self.progress(targets, &awaited).await?;
         }
     }
 
-    async fn progress(
+    /// Reads each partition's log end at the receiver, and its latest report. Offline partitions
+    /// are omitted.
+    async fn progress/*>read_progress*/(
         &self,
-        roles: &Roles,
+        targets: &Roles,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, Progress>, Error> {
-        let (keeper, kafka_ends) = match roles.to {
+        let (reporting_cluster, kafka_ends) = match targets.to {
             Some(_) => (&self.to, None),
             None => (&self.from, Some(self.to.ends(partitions).await)),
         };
-        let standings = keeper.standings(partitions).await?;
-        let progress = standings.into_iter().filter_map(|(at, standing)| {
-            let copied = match &kafka_ends {
-                Some(ends) => *ends.get(&at)?,
-                None => (standing.role == Role::Mirror).then_some(standing.end)?,
+        let statuses = reporting_cluster.standings(partitions).await?;
+        let progress = statuses.into_iter().filter_map(|(partition, status)| {
+            let mirrored_end = match &kafka_ends {
+                Some(ends) => *ends.get(&partition)?,
+                None => (status.role == Role::Mirror).then_some(status.end)?,
             };
             Some((
-                at,
+                partition,
                 Progress {
-                    copied,
-                    report: standing.report,
+                    copied: mirrored_end,
+                    report: status.report,
                 },
             ))
         });
@@ -175,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    fn roles(role: Role, revision: u32) -> Roles {
+    fn roles/*>snapshot*/(role: Role, revision: u32) -> Roles {
         let target = MirrorTarget {
             revision,
             role,
@@ -206,7 +220,7 @@ mod tests {
 
     #[test]
     fn only_a_running_partition_gets_offsets() {
-        let is_open = |state, age| {
+        let is_active = |state, age| {
             let report = MirrorReport {
                 state,
                 ..Default::default()
@@ -217,8 +231,8 @@ mod tests {
             };
             progress.lag().is_some()
         };
-        assert!(is_open(CopyState::Running, Duration::ZERO));
-        assert!(!is_open(CopyState::Running, MirrorReport::SILENCE_MAX));
-        assert!(!is_open(CopyState::Stopped, Duration::ZERO));
+        assert!(is_active(CopyState::Running, Duration::ZERO));
+        assert!(!is_active(CopyState::Running, MirrorReport::SILENCE_MAX));
+        assert!(!is_active(CopyState::Stopped, Duration::ZERO));
     }
 }

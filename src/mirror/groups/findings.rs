@@ -1,4 +1,4 @@
-//! Puts the state of one group into words, with a severity and a remedy.
+//! Describes the state of one group for operators, with severities and remedies.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,39 +16,42 @@ use crate::{Difference, DifferenceKind, Severity};
 pub(super) type LostRanges = BTreeMap<TopicPartition, Range<Offset>>;
 
 /// A difference in one group.
-pub(super) struct Finding {
+pub(super) struct Finding/*>GroupFinding*/ {
     pub severity: Severity,
-    /// Calls the group "it".
-    pub why: String,
+    /// The description, which refers to the group as "it".
+    pub why/*>message*/: String,
     remedy: String,
     topic: Option<String>,
-    /// The group may be safe to move all the same.
+    /// Whether the finding is only informational, so that the group may still be safe to move.
     pub is_remark: bool,
 }
 
 impl Finding {
-    pub(super) fn new(severity: Severity, why: String, remedy: String) -> Self {
+    pub(super) fn new(severity: Severity, message: String, remedy: String) -> Self {
         Self {
             severity,
-            why,
+            why: message,
             remedy,
             topic: None,
             is_remark: false,
         }
     }
 
-    pub(super) fn remark(why: String, remedy: String) -> Self {
+    /// Creates a warning that doesn't keep the group from being safe to move.
+    pub(super) fn remark(message: String, remedy: String) -> Self {
         Self {
             is_remark: true,
-            ..Self::new(Severity::Warning, why, remedy)
+            ..Self::new(Severity::Warning, message, remedy)
         }
     }
 
-    pub(super) fn at(mut self, at: &TopicPartition) -> Self {
-        self.topic = Some(at.topic.clone());
+    /// Attributes the finding to the partition's topic.
+    pub(super) fn at/*>with_topic_of*/(mut self, partition: &TopicPartition) -> Self {
+        self.topic = Some(partition.topic.clone());
         self
     }
 
+    /// Converts the finding into a difference whose message names the group.
     pub(super) fn into_difference(self, group: &str) -> Difference {
         let message = format!("group '{group}': {}", self.why);
         let difference = Difference::new(DifferenceKind::Groups, self.severity, message);
@@ -59,70 +62,71 @@ impl Finding {
     }
 }
 
-/// The findings of one group in a round.
-pub(super) fn of_group(group: &Group, round: &RoundContext, lost: &LostRanges) -> Vec<Finding> {
-    let from = round.sides.from.name;
-    let mut found: Vec<_> = group.failure.iter().map(of_failure).collect();
+/// Returns the findings about one group's failure, members and offsets in this round.
+pub(super) fn of_group/*>for_group*/(group: &Group, round: &RoundContext, lost: &LostRanges) -> Vec<Finding> {
+    let sender = round.sides.from.name;
+    let mut findings: Vec<_> = group.failure.iter().map(of_failure).collect();
     if !group.is_concerned(round) {
         if group.sender.members.are_hidden {
-            found.push(Finding::remark(
-                format!("it has no offsets for these topics, and its members at the {from} read a topic that the mirror's user may not describe"),
+            findings.push(Finding::remark(
+                format!("it has no offsets for these topics, and its members at the {sender} read a topic that the mirror's user may not describe"),
                 "If they also read these topics, stop them before a switch.".to_owned(),
             ));
         }
-        return found;
+        return findings;
     }
     let readers = group.sender.members.reader_count(&round.topics);
     if readers > 0 {
-        let why = members_obstacle(group, readers, round);
-        found.push(Finding::new(
+        let message = members_obstacle(group, readers, round);
+        findings.push(Finding::new(
             Severity::Blocking,
-            why,
+            message,
             "Move or stop its consumers first.".to_owned(),
         ));
     }
     // One finding per state and topic, with the first such partition as its example.
     let mut examples = BTreeMap::new();
-    for (at, decision) in &group.decisions {
-        examples.entry((decision.state, &at.topic)).or_insert(at);
+    for (partition, decision) in &group.decisions {
+        examples.entry((decision.state, &partition.topic)).or_insert(partition);
     }
     let examples = examples.into_iter().rev();
-    found.extend(examples.filter_map(|((state, _), at)| of_state(group, at, state, round)));
-    found.extend(of_lost_records(group, round, lost));
-    if let Some(at) = find_lost_metadata(group) {
-        let to = round.sides.to.name;
-        let why =
-            format!("a client has committed its offset of {at} at the {to} with other metadata");
-        found.push(Finding::remark(why, advise_choice(group, round)).at(at));
+    findings.extend(examples.filter_map(|((state, _), partition)| of_state(group, partition, state, round)));
+    findings.extend(of_lost_records(group, round, lost));
+    if let Some(partition) = find_lost_metadata(group) {
+        let receiver = round.sides.to.name;
+        let message =
+            format!("a client has committed its offset of {partition} at the {receiver} with other metadata");
+        findings.push(Finding::remark(message, advise_choice(group, round)).at(partition));
     }
     if readers == 0 {
-        found.extend(of_acknowledgements(group, round));
+        findings.extend(of_acknowledgements(group, round));
         if group.is_committing(&round.topics) {
-            let why = format!("it has just committed at the {from}");
-            found.push(Finding::new(
+            let message = format!("it has just committed at the {sender}");
+            findings.push(Finding::new(
                 Severity::Blocking,
-                why,
+                message,
                 "Stop its consumers there.".to_owned(),
             ));
         }
     }
-    found
+    findings
 }
 
 /// Describes a group with `count` members at the sender.
 pub(super) fn members_obstacle(group: &Group, count: usize, round: &RoundContext) -> String {
-    let from = round.sides.from.name;
+    let sender = round.sides.from.name;
     match count {
         _ if group.receiver.members.count() > 0 => "it has members in both clusters".to_owned(),
         _ if round.is_switch || group.sender.members.are_hidden => {
-            format!("it has members at the {from}")
+            format!("it has members at the {sender}")
         }
-        1 => format!("it has 1 member at the {from}"),
-        _ => format!("it has {count} members at the {from}"),
+        1 => format!("it has 1 member at the {sender}"),
+        _ => format!("it has {count} members at the {sender}"),
     }
 }
 
-fn of_failure(failure: &GroupFailure) -> Finding {
+/// Returns the finding for a group that could not be read or written.
+fn of_failure/*>failure_finding*/(failure: &GroupFailure) -> Finding {
     let side = failure.side;
     let (severity, remedy) = match failure.cause {
         FailureCause::Unreadable => (
@@ -151,102 +155,104 @@ fn of_failure(failure: &GroupFailure) -> Finding {
     Finding::new(severity, failure.message.clone(), remedy)
 }
 
-fn of_state(
+/// Returns the finding for a group's offset in one partition, unless there is nothing to report.
+fn of_state/*>offset_finding*/(
     group: &Group,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     state: OffsetState,
     round: &RoundContext,
 ) -> Option<Finding> {
-    let from = round.sides.from.name;
-    let to = round.sides.to.name;
-    let (both, order) = describe_offsets(group, at, round);
-    let choose = advise_choice(group, round);
-    let topic = &at.topic;
+    let sender = round.sides.from.name;
+    let receiver = round.sides.to.name;
+    let (offsets, order) = describe_offsets(group, partition, round);
+    let advice = advise_choice(group, round);
+    let topic = &partition.topic;
     let has_readers = group.receiver.members.topics().any(|read| *read == *topic);
-    let (severity, why, remedy) = match state {
+    let (severity, message, remedy) = match state {
         OffsetState::Equal => return None,
-        OffsetState::Pending => return of_pending_offset(group, at, round),
+        OffsetState::Pending => return of_pending_offset(group, partition, round),
         OffsetState::Moved if has_readers => (
             Severity::Warning,
-            format!("it has moved: it has members at the {to} that read '{topic}'"),
+            format!("it has moved: it has members at the {receiver} that read '{topic}'"),
             "It keeps its offsets there.".to_owned(),
         ),
         OffsetState::Moved => (
             Severity::Warning,
-            format!("it has moved, and its offsets are {order} at the {to}: {both}"),
-            choose,
+            format!("it has moved, and its offsets are {order} at the {receiver}: {offsets}"),
+            advice,
         ),
         OffsetState::Unattributed => (
             Severity::Warning,
             format!(
-                "its offsets are {order} at the {to}, and their author is unknown: it has moved, or was reset at the {from}. {both}"
+                "its offsets are {order} at the {receiver}, and their author is unknown: it has moved, or was reset at the {sender}. {offsets}"
             ),
-            choose,
+            advice,
         ),
         OffsetState::Unstable => (
             Severity::Pending,
-            format!("an open transaction at the {from} commits its offset of {at}"),
+            format!("an open transaction at the {sender} commits its offset of {partition}"),
             "Wait until the transaction has ended or timed out.".to_owned(),
         ),
         OffsetState::Closed => (
             Severity::Pending,
-            format!("{at} is not being mirrored now"),
+            format!("{partition} is not being mirrored now"),
             "See the topic's state in 'corelog mirror status'.".to_owned(),
         ),
         OffsetState::Orphaned => (
             Severity::Blocking,
             format!(
-                "it is in use at the {to}, and its offsets at the {from} were deleted or have expired: {both}"
+                "it is in use at the {receiver}, and its offsets at the {sender} were deleted or have expired: {offsets}"
             ),
-            choose,
+            advice,
         ),
         OffsetState::Conflict => (
             Severity::Blocking,
             format!(
-                "clients have committed in both clusters, and its offsets are {order} at the {to}: {both}"
+                "clients have committed in both clusters, and its offsets are {order} at the {receiver}: {offsets}"
             ),
-            choose,
+            advice,
         ),
     };
-    Some(Finding::new(severity, why, remedy).at(at))
+    Some(Finding::new(severity, message, remedy).at(partition))
 }
 
-/// The finding for an offset that the mirror has yet to write.
-fn of_pending_offset(group: &Group, at: &TopicPartition, round: &RoundContext) -> Option<Finding> {
+/// Returns the finding for an offset that the mirror has yet to write.
+fn of_pending_offset/*>pending_offset_finding*/(group: &Group, partition: &TopicPartition, round: &RoundContext) -> Option<Finding> {
     // The failure is the finding. If that is accepted, nothing is left to wait for.
     if group.failure.is_some() {
         return None;
     }
-    let to = round.sides.to.name;
-    let (both, _) = describe_offsets(group, at, round);
+    let receiver = round.sides.to.name;
+    let (offsets, _) = describe_offsets(group, partition, round);
     let finding = if group.is_locked_by_members() {
         Finding::new(
             Severity::Blocking,
-            format!("the {to} takes no offsets while the group has members there: {both}"),
-            format!("Stop its consumers at the {to} until the offsets have arrived."),
+            format!("the {receiver} takes no offsets while the group has members there: {offsets}"),
+            format!("Stop its consumers at the {receiver} until the offsets have arrived."),
         )
     } else {
         Finding::new(
             Severity::Pending,
-            format!("its offsets have not reached the {to} yet: {both}"),
+            format!("its offsets have not reached the {receiver} yet: {offsets}"),
             "'corelog mirror run' and a planned switch carry them over.".to_owned(),
         )
     };
-    Some(finding.at(at))
+    Some(finding.at(partition))
 }
 
-/// Both offsets of a partition in words, and whether the receiver's is "higher" or "lower".
+/// Formats a group's offsets in both clusters. Also returns whether the receiver's is "higher" or
+/// "lower".
 fn describe_offsets(
     group: &Group,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     round: &RoundContext,
 ) -> (String, &'static str) {
-    let from = round.sides.from.name;
-    let to = round.sides.to.name;
-    let offset = |view: &GroupView| view.offsets.commits.get(at).map(|(offset, _)| offset.0);
+    let sender = round.sides.from.name;
+    let receiver = round.sides.to.name;
+    let offset = |view: &GroupView| view.offsets.commits.get(partition).map(|(offset, _)| offset.0);
     let text = |view| offset(view).map_or("no offset".to_owned(), |offset| offset.to_string());
-    let both = format!(
-        "{at} has {} at the {from} and {} at the {to}",
+    let offsets = format!(
+        "{partition} has {} at the {sender} and {} at the {receiver}",
         text(&group.sender),
         text(&group.receiver)
     );
@@ -255,84 +261,88 @@ fn describe_offsets(
     } else {
         "lower"
     };
-    (both, order)
+    (offsets, order)
 }
 
-/// The remedy for a group whose offsets the mirror leaves alone.
-fn advise_choice(group: &Group, round: &RoundContext) -> String {
-    let from = round.sides.from.name;
-    let to = round.sides.to.name;
+/// Returns the remedy for a group whose offsets the mirror doesn't replace.
+fn advise_choice/*>kept_offsets_remedy*/(group: &Group, round: &RoundContext) -> String {
+    let sender = round.sides.from.name;
+    let receiver = round.sides.to.name;
     let delete = if group.kind == GroupKind::Share {
         "delete"
     } else {
         "offset-delete"
     };
     format!(
-        "It keeps its offsets at the {to}. If those of the {from} are right, run 'corelog group {delete}' at the {to}: the mirror then follows the {from} again."
+        "It keeps its offsets at the {receiver}. If those of the {sender} are right, run 'corelog group {delete}' at the {receiver}: the mirror then follows the {sender} again."
     )
 }
 
-/// The first partition whose offsets are equal, while the sender's metadata stays behind.
+/// Returns the first partition whose offsets are equal, but whose commit metadata won't reach the
+/// receiver.
 fn find_lost_metadata(group: &Group) -> Option<&TopicPartition> {
-    group.decisions.iter().find_map(|(at, decision)| {
-        let (offset, metadata) = group.sender.offsets.commits.get(at)?;
-        let (held_offset, held_metadata) = group.receiver.offsets.commits.get(at)?;
-        let is_lost = offset == held_offset && !metadata.is_empty() && metadata != held_metadata;
-        (is_lost && decision.state == OffsetState::Equal).then_some(at)
+    group.decisions.iter().find_map(|(partition, decision)| {
+        let (offset, metadata) = group.sender.offsets.commits.get(partition)?;
+        let (receiver_offset, receiver_metadata) = group.receiver.offsets.commits.get(partition)?;
+        let is_lost = offset == receiver_offset && !metadata.is_empty() && metadata != receiver_metadata;
+        (is_lost && decision.state == OffsetState::Equal).then_some(partition)
     })
 }
 
-fn of_lost_records(group: &Group, round: &RoundContext, lost: &LostRanges) -> Option<Finding> {
-    let from = round.sides.from.name;
-    let to = round.sides.to.name;
-    group.decisions.iter().find_map(|(at, decision)| {
+/// Returns a blocking finding if the group has yet to read offsets that the receiver has deleted.
+fn of_lost_records/*>lost_records_finding*/(group: &Group, round: &RoundContext, lost: &LostRanges) -> Option<Finding> {
+    let sender = round.sides.from.name;
+    let receiver = round.sides.to.name;
+    group.decisions.iter().find_map(|(partition, decision)| {
         let range = lost
-            .get(at)
+            .get(partition)
             .filter(|_| decision.state != OffsetState::Moved)?;
         let next = decision.position?.max(range.start);
         (next < range.end).then(|| {
-            let why = format!(
-                "it would skip offsets {} to {} of {at}, which lie below the log start at the {to}",
+            let message = format!(
+                "it would skip offsets {} to {} of {partition}, which lie below the log start at the {receiver}",
                 next.0,
                 range.end.0 - 1
             );
             Finding::new(
                 Severity::Blocking,
-                why,
-                format!("Let it read them at the {from} first."),
+                message,
+                format!("Let it read them at the {sender} first."),
             )
-            .at(at)
+            .at(partition)
         })
     })
 }
 
-fn of_acknowledgements(group: &Group, round: &RoundContext) -> Option<Finding> {
-    let from = round.sides.from.name;
-    let to = round.sides.to.name;
-    let remedy = format!("Stop the producers, and let the group finish all records at the {from}.");
+/// Returns a finding if the receiver would, or might, redeliver records that a share group has
+/// acknowledged.
+fn of_acknowledgements/*>redelivery_finding*/(group: &Group, round: &RoundContext) -> Option<Finding> {
+    let sender = round.sides.from.name;
+    let receiver = round.sides.to.name;
+    let remedy = format!("Stop the producers, and let the group finish all records at the {sender}.");
     let mut unmoved = group
         .decisions
         .iter()
-        .filter(|(_, one)| one.position.is_some() && one.state != OffsetState::Moved);
-    if let Some((at, decision)) = unmoved.clone().find(|(_, one)| one.acknowledged_count > 0) {
-        let why = format!(
-            "it has acknowledged {} offsets of {at} above its start offset, and the {to} would deliver their records again",
+        .filter(|(_, decision)| decision.position.is_some() && decision.state != OffsetState::Moved);
+    if let Some((partition, decision)) = unmoved.clone().find(|(_, decision)| decision.acknowledged_count > 0) {
+        let message = format!(
+            "it has acknowledged {} offsets of {partition} above its start offset, and the {receiver} would deliver their records again",
             decision.acknowledged_count
         );
-        return Some(Finding::new(Severity::Blocking, why, remedy).at(at));
+        return Some(Finding::new(Severity::Blocking, message, remedy).at(partition));
     }
     let is_reported =
-        |at| group.sender.offsets.share_lags.contains_key(at) && round.ends_before.contains_key(at);
-    let (at, _) = unmoved.find(|(at, _)| group.kind == GroupKind::Share && !is_reported(*at))?;
-    let why = format!(
-        "the {from} doesn't report what it has acknowledged above its start offset in {at}"
+        |partition| group.sender.offsets.share_lags.contains_key(partition) && round.ends_before.contains_key(partition);
+    let (partition, _) = unmoved.find(|(partition, _)| group.kind == GroupKind::Share && !is_reported(*partition))?;
+    let message = format!(
+        "the {sender} doesn't report what it has acknowledged above its start offset in {partition}"
     );
     Some(
         Finding::remark(
-            why,
-            format!("Expect the {to} to deliver such records again."),
+            message,
+            format!("Expect the {receiver} to deliver such records again."),
         )
-        .at(at),
+        .at(partition),
     )
 }
 
@@ -345,21 +355,21 @@ mod tests {
 
     #[test]
     fn other_metadata_at_an_equal_offset_is_named_unless_the_mirror_replaces_it() {
-        let at = TopicPartition::new("t", PartitionIndex(0));
-        for (held, state, is_named) in [
+        let partition = TopicPartition::new("t", PartitionIndex(0));
+        for (receiver_metadata, state, is_named) in [
             ("old", OffsetState::Equal, true),
             ("new", OffsetState::Equal, false),
             ("old", OffsetState::Pending, false),
         ] {
             let mut group = Group::new("g");
-            for (view, metadata) in [(&mut group.sender, "new"), (&mut group.receiver, held)] {
+            for (view, metadata) in [(&mut group.sender, "new"), (&mut group.receiver, receiver_metadata)] {
                 let commit = (Offset(5), metadata.to_owned());
-                view.offsets.commits.insert(at.clone(), commit);
+                view.offsets.commits.insert(partition.clone(), commit);
             }
             group
                 .decisions
-                .insert(at.clone(), Decision::deferred(state));
-            assert_eq!(find_lost_metadata(&group), is_named.then_some(&at));
+                .insert(partition.clone(), Decision::deferred(state));
+            assert_eq!(find_lost_metadata(&group), is_named.then_some(&partition));
         }
     }
 }

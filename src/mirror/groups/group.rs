@@ -1,4 +1,4 @@
-//! One group in both clusters: reads it, and applies the rule to each of its partitions.
+//! Reads one group in both clusters, and applies the offset rule to each of its partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,12 +17,13 @@ use super::side::Side;
 use super::view::{GroupKind, GroupView, Members};
 use crate::difference::SwitchDirection;
 
-/// For one group at one cluster. It also ends the retries of a commit, which would write an old
-/// offset.
-pub(super) const GROUP_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The timeout for reading or writing one group at one cluster. It also ends the retries of a
+/// commit, which would write a stale offset.
+pub(super) const GROUP_WAIT_MAX/*>GROUP_TIMEOUT*/: Duration = Duration::from_secs(5);
 
+/// One consumer or share group, with its state in both clusters and this round's decisions.
 #[derive(Default)]
-pub(super) struct Group {
+pub(super) struct Group/*>TrackedGroup*/ {
     pub id: String,
     pub kind: GroupKind,
     /// The topics that it reads at the sender, and the round's topics that it has offsets for at
@@ -30,14 +31,15 @@ pub(super) struct Group {
     pub topics: BTreeSet<String>,
     pub sender: GroupView,
     pub receiver: GroupView,
-    /// None if the destination stores no notes.
+    /// The encoded [`OffsetNote`] of each partition. `None` if the destination stores no notes.
     pub notes: Option<BTreeMap<TopicPartition, Vec<u8>>>,
     pub decisions: BTreeMap<TopicPartition, Decision>,
     pub failure: Option<GroupFailure>,
-    /// The decisions of the round before.
+    /// The decisions of the previous round.
     pub earlier_decisions: BTreeMap<TopicPartition, Decision>,
-    /// The sender's offsets in the round before.
+    /// The sender's offsets in the previous round.
     earlier_commits: BTreeMap<TopicPartition, Commit>,
+    /// The state of the rule for offsets whose author is unknown.
     histories: BTreeMap<TopicPartition, OffsetHistory>,
 }
 
@@ -49,24 +51,28 @@ pub(super) struct GroupFailure {
     pub cause: FailureCause,
 }
 
+/// The category of a failure to read or write a group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailureCause {
-    /// An ACL hides whether the group has anything to carry over.
+    /// An ACL hides whether the group has anything to mirror.
     Unreadable,
     /// An ACL keeps the group's offsets from the receiver.
     Forbidden,
+    /// The coordinator is unreachable, timed out, or is ambiguous.
     Unavailable,
+    /// The cluster refused the request for another reason that is not retriable.
     Refused,
 }
 
 impl GroupFailure {
-    /// `verb` is what was done to the group.
-    pub(super) fn of(
-        done: Result<Result<(), ClientError>, Elapsed>,
+    /// Converts the result of an operation with a timeout, or returns `None` if it succeeded.
+    /// `verb` is "read" or "updated".
+    pub(super) fn of/*>from_result*/(
+        result: Result<Result<(), ClientError>, Elapsed>,
         verb: &str,
         side: &Side,
     ) -> Option<Self> {
-        let (cause, why) = match done {
+        let (cause, reason) = match result {
             Ok(Ok(())) => return None,
             Ok(Err(error)) if is_forbidden(&error) => (FailureCause::Forbidden, error.to_string()),
             Ok(Err(error)) if error.is_retriable() => {
@@ -79,12 +85,13 @@ impl GroupFailure {
             ),
         };
         Some(Self {
-            message: format!("it can't be {verb} at the {}: {why}", side.name),
+            message: format!("it can't be {verb} at the {}: {reason}", side.name),
             side: side.name,
             cause,
         })
     }
 
+    /// Changes the cause `Forbidden` to `Unreadable`, which only warns.
     fn unreadable_if_forbidden(mut self) -> Self {
         if self.cause == FailureCause::Forbidden {
             self.cause = FailureCause::Unreadable;
@@ -101,6 +108,7 @@ impl Group {
         }
     }
 
+    /// Clears the state of the last round, but keeps its commits and decisions for comparison.
     pub(super) fn begin_round(&mut self) {
         self.earlier_commits = std::mem::take(&mut self.sender).offsets.commits;
         self.earlier_decisions = std::mem::take(&mut self.decisions);
@@ -112,48 +120,49 @@ impl Group {
     /// Reads the notes, then the receiver, then the sender. Writes are conditional on the first
     /// two, so a slow process can't replace an offset that another one has read later.
     pub(super) async fn read(&mut self, round: &RoundContext) {
-        let from = &round.sides.from;
-        let to = &round.sides.to;
-        let mut at_notes = None;
+        let sender = &round.sides.from;
+        let receiver = &round.sides.to;
+        let mut notes_failure = None;
         if round.direction == SwitchDirection::ToSource {
-            let done = timeout(GROUP_WAIT_MAX, from.client.authored_offsets(&self.id)).await;
-            let done =
-                done.map(|found| found.map(|found| self.notes = found.map(|found| found.notes)));
-            at_notes = GroupFailure::of(done, "read", from);
+            let result = timeout(GROUP_WAIT_MAX, sender.client.authored_offsets(&self.id)).await;
+            let result =
+                result.map(|response| response.map(|authored| self.notes = authored.map(|authored| authored.notes)));
+            notes_failure = GroupFailure::of(result, "read", sender);
         }
-        let done = timeout(GROUP_WAIT_MAX, self.read_receiver(round)).await;
-        let at_receiver = GroupFailure::of(done, "read", to);
-        let held = self.receiver.offsets.commits.keys().map(|at| &at.topic);
-        let held: BTreeSet<_> = held
+        let result = timeout(GROUP_WAIT_MAX, self.read_receiver(round)).await;
+        let receiver_failure = GroupFailure::of(result, "read", receiver);
+        let receiver_topics = self.receiver.offsets.commits.keys().map(|partition| &partition.topic);
+        let receiver_topics: BTreeSet<_> = receiver_topics
             .filter(|topic| round.topics.contains(*topic))
             .cloned()
             .collect();
-        self.topics.extend(held.iter().cloned());
+        self.topics.extend(receiver_topics.iter().cloned());
         if !self.sender.is_listed() && self.topics.is_empty() {
-            self.failure = at_receiver.map(GroupFailure::unreadable_if_forbidden);
+            self.failure = receiver_failure.map(GroupFailure::unreadable_if_forbidden);
             return;
         }
-        let done = timeout(GROUP_WAIT_MAX, self.read_sender(round)).await;
-        if let Some(failure) = GroupFailure::of(done, "read", from) {
+        let result = timeout(GROUP_WAIT_MAX, self.read_sender(round)).await;
+        if let Some(failure) = GroupFailure::of(result, "read", sender) {
             self.failure = Some(failure.unreadable_if_forbidden());
             return;
         }
-        self.topics = self.sender.topics().cloned().chain(held).collect();
+        self.topics = self.sender.topics().cloned().chain(receiver_topics).collect();
         self.failure = if self.sender.has_rival_coordinator() {
             Some(GroupFailure {
-                message: format!("two brokers of the {} answer as its coordinator", from.name),
-                side: from.name,
+                message: format!("two brokers of the {} answer as its coordinator", sender.name),
+                side: sender.name,
                 cause: FailureCause::Unavailable,
             })
         } else if self.is_concerned(round) {
-            at_notes.or(at_receiver)
+            notes_failure.or(receiver_failure)
         } else {
-            at_receiver
+            receiver_failure
                 .filter(|_| self.receiver.is_listed())
                 .map(GroupFailure::unreadable_if_forbidden)
         };
     }
 
+    /// Reads the group's members and offsets at the receiver.
     async fn read_receiver(&mut self, round: &RoundContext) -> Result<(), ClientError> {
         if self.receiver.is_listed() && !self.receiver.is_listed_empty {
             self.receiver.members = Members::read(&round.sides.to.client, &self.id).await?;
@@ -161,22 +170,23 @@ impl Group {
         self.read_held_offsets(round).await
     }
 
-    /// Reads the receiver's offsets with their authors. The destination's answer has the notes too.
-    pub(super) async fn read_held_offsets(
+    /// Reads the receiver's offsets with their authors. The destination's response has the notes
+    /// too.
+    pub(super) async fn read_held_offsets/*>read_receiver_offsets*/(
         &mut self,
         round: &RoundContext,
     ) -> Result<(), ClientError> {
         let client = &round.sides.to.client;
         if round.roles.receiver_has_roles()
-            && let Some(found) = client.authored_offsets(&self.id).await?
+            && let Some(authored) = client.authored_offsets(&self.id).await?
         {
             if round.direction == SwitchDirection::ToDestination {
-                self.notes = Some(found.notes);
+                self.notes = Some(authored.notes);
             }
             if self.kind != GroupKind::Share {
-                let offsets = found.offsets.into_iter();
+                let offsets = authored.offsets.into_iter();
                 let (commits, authors) = offsets
-                    .map(|(at, (commit, author))| ((at.clone(), commit), (at, author)))
+                    .map(|(partition, (commit, author))| ((partition.clone(), commit), (partition, author)))
                     .unzip();
                 self.receiver.offsets.commits = commits;
                 self.receiver.authors = Some(authors);
@@ -190,21 +200,23 @@ impl Group {
         Ok(())
     }
 
-    /// Reads the members before the offsets, because a member commits once more when it leaves.
+    /// Reads the group at the sender: the members before the offsets, because a member commits once
+    /// more when it leaves.
     async fn read_sender(&mut self, round: &RoundContext) -> Result<(), ClientError> {
         let client = &round.sides.from.client;
         if !self.sender.is_listed_empty {
             self.sender.members = Members::read(client, &self.id).await?;
         }
-        let mut found = self
+        let mut offsets = self
             .kind
             .read_offsets(client, &self.id, None, round.isolation())
             .await?;
-        // That answer omits forbidden topics, so it proves no deletion.
+        // That response omits forbidden topics, so request missing partitions by name before they
+        // count as deleted.
         let mut missing = Vec::new();
-        for at in self.receiver.offsets.commits.keys() {
-            if round.topics.contains(&at.topic) && !found.commits.contains_key(at) {
-                missing.push(at.clone());
+        for partition in self.receiver.offsets.commits.keys() {
+            if round.topics.contains(&partition.topic) && !offsets.commits.contains_key(partition) {
+                missing.push(partition.clone());
             }
         }
         if !missing.is_empty() {
@@ -212,49 +224,52 @@ impl Group {
                 .kind
                 .read_offsets(client, &self.id, Some(&missing), round.isolation())
                 .await?;
-            found.commits.extend(named.commits);
-            found.unstable.extend(named.unstable);
-            found.share_lags.extend(named.share_lags);
+            offsets.commits.extend(named.commits);
+            offsets.unstable.extend(named.unstable);
+            offsets.share_lags.extend(named.share_lags);
         }
-        self.sender.offsets = found;
+        self.sender.offsets = offsets;
         Ok(())
     }
 
-    /// Whether the group is known to read one of the round's topics.
-    pub(super) fn is_concerned(&self, round: &RoundContext) -> bool {
+    /// Returns whether the group is known to read one of the round's topics.
+    pub(super) fn is_concerned/*>reads_round_topics*/(&self, round: &RoundContext) -> bool {
         !self.topics.is_disjoint(&round.topics)
     }
 
+    /// Returns whether an offset for these topics has changed at the sender since the last round.
     /// Consumers that assign their own partitions commit without being members.
     pub(super) fn is_committing(&self, topics: &BTreeSet<String>) -> bool {
-        self.earlier_commits.iter().any(|(at, before)| {
-            topics.contains(&at.topic)
+        self.earlier_commits.iter().any(|(partition, before)| {
+            topics.contains(&partition.topic)
                 && self
                     .sender
                     .offsets
                     .commits
-                    .get(at)
+                    .get(partition)
                     .is_some_and(|now| now != before)
         })
     }
 
-    /// Whether the group has members at the receiver, or offsets there that the mirror doesn't write.
+    /// Returns whether the group has members at the receiver, or offsets there that the mirror
+    /// doesn't write.
     pub(super) fn uses_receiver(&self, round: &RoundContext) -> bool {
-        let is_own = |at: &TopicPartition| {
-            round.roles.flowing(&at.topic).is_none()
-                || self.pair(at, round).author() == OffsetAuthor::Client
+        let is_from_client = |partition: &TopicPartition| {
+            round.roles.flowing(&partition.topic).is_none()
+                || self.pair(partition, round).author() == OffsetAuthor::Client
         };
-        self.receiver.members.count() > 0 || self.receiver.offsets.commits.keys().any(is_own)
+        self.receiver.members.count() > 0 || self.receiver.offsets.commits.keys().any(is_from_client)
     }
 
-    pub(super) fn decide(&mut self, round: &RoundContext, open: &Open) {
+    /// Computes the decision for each of the group's partitions in the round's topics.
+    pub(super) fn decide(&mut self, round: &RoundContext, active: &Open) {
         let mut usages = BTreeMap::new();
-        for at in self.receiver.offsets.commits.keys() {
+        for partition in self.receiver.offsets.commits.keys() {
             if matches!(
-                self.pair(at, round).author(),
+                self.pair(partition, round).author(),
                 OffsetAuthor::Client | OffsetAuthor::Unknown
             ) {
-                usages.insert(&at.topic, ReceiverUse::Commits);
+                usages.insert(&partition.topic, ReceiverUse::Commits);
             }
         }
         usages.extend(
@@ -273,17 +288,17 @@ impl Group {
         partitions.extend(&self.sender.offsets.unstable);
         partitions.extend(self.receiver.offsets.commits.keys());
         let noted = self.notes.iter().flat_map(BTreeMap::keys);
-        partitions.extend(noted.filter(|at| open.contains_key(at)));
-        partitions.retain(|at| round.topics.contains(&at.topic));
+        partitions.extend(noted.filter(|partition| active.contains_key(partition)));
+        partitions.retain(|partition| round.topics.contains(&partition.topic));
 
         let mut histories = BTreeMap::new();
         self.decisions.clear();
-        for at in partitions {
-            let pair = self.pair(at, round);
-            let usage = usages.get(&at.topic).copied().unwrap_or(other_usage);
-            let mut history = self.histories.get(at).copied().unwrap_or_default();
-            let decision = match open.get(at) {
-                _ if self.sender.offsets.unstable.contains(at) => {
+        for partition in partitions {
+            let pair = self.pair(partition, round);
+            let usage = usages.get(&partition.topic).copied().unwrap_or(other_usage);
+            let mut history = self.histories.get(partition).copied().unwrap_or_default();
+            let decision = match active.get(partition) {
+                _ if self.sender.offsets.unstable.contains(partition) => {
                     Decision::deferred(OffsetState::Unstable)
                 }
                 Some(ends) => pair.decide(*ends, usage, &mut history),
@@ -292,39 +307,42 @@ impl Group {
                 None if pair.sent.is_none() => Decision::deferred(OffsetState::Unattributed),
                 None => continue,
             };
-            histories.insert(at.clone(), history);
-            self.decisions.insert(at.clone(), decision);
+            histories.insert(partition.clone(), history);
+            self.decisions.insert(partition.clone(), decision);
         }
         self.histories = histories;
     }
 
-    fn pair(&self, at: &TopicPartition, round: &RoundContext) -> OffsetPair<'_> {
-        let note = self.notes.as_ref().and_then(|notes| notes.get(at));
+    /// Collects the input of the offset rule for one partition.
+    fn pair/*>offset_pair*/(&self, partition: &TopicPartition, round: &RoundContext) -> OffsetPair<'_> {
+        let note = self.notes.as_ref().and_then(|notes| notes.get(partition));
         let share = self
             .sender
             .offsets
             .share_lags
-            .get(at)
-            .zip(round.ends_before.get(at));
+            .get(partition)
+            .zip(round.ends_before.get(partition));
         OffsetPair {
-            sent: self.sender.offsets.commits.get(at),
-            held: self.receiver.offsets.commits.get(at),
+            sent: self.sender.offsets.commits.get(partition),
+            held: self.receiver.offsets.commits.get(partition),
             stored_author: self
                 .receiver
                 .authors
                 .as_ref()
-                .and_then(|authors| authors.get(at).copied()),
+                .and_then(|authors| authors.get(partition).copied()),
             note: note.and_then(|note| OffsetNote::decode(note, round.direction)),
             share: share.map(|(&lag, &end_before)| ShareLag { lag, end_before }),
         }
     }
 
-    /// Without stored authors, a coordinator takes no offset from outside of a group with members.
+    /// Returns whether the group's members at the receiver block the mirror's commits. A
+    /// coordinator that stores no authors accepts no outside commit while a group has members.
     pub(super) fn is_locked_by_members(&self) -> bool {
         self.receiver.authors.is_none() && self.receiver.members.count() > 0
     }
 }
 
+/// Returns whether the error is a failed authorization on a group, a topic or the cluster.
 pub(super) fn is_forbidden(error: &ClientError) -> bool {
     matches!(
         error.code(),
@@ -347,12 +365,12 @@ mod tests {
         let mut group = Group::default();
         for (offset, is_committing) in [(1, false), (2, true), (2, false)] {
             group.begin_round();
-            let at = TopicPartition::new("t", PartitionIndex(0));
+            let partition = TopicPartition::new("t", PartitionIndex(0));
             group
                 .sender
                 .offsets
                 .commits
-                .insert(at, (Offset(offset), String::new()));
+                .insert(partition, (Offset(offset), String::new()));
             assert_eq!(group.is_committing(&["t".to_owned()].into()), is_committing);
         }
     }

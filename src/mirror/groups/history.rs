@@ -1,46 +1,50 @@
-//! The rule for an offset whose author is unknown: it rises, and goes down only with a reset that
-//! this process has seen. Version 0.3.0 had no other rule.
+//! The rule for an offset whose author is unknown: it increases, and decreases only with a reset
+//! that this process has seen. Version 0.3.0 had no other rule.
 
 use std::cmp::Ordering;
 
 use corelog_base::Offset;
 use corelog_client::Commit;
 
-/// The log ends of a partition. Both were read after the group's offset.
+/// The log ends of a partition in both clusters. Both were read after the group's offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Ends {
+pub(super) struct Ends/*>LogEnds*/ {
+    /// The sender's high watermark.
     pub source: Offset,
-    pub copied: Offset,
+    /// The receiver's log end offset.
+    pub copied/*>mirrored*/: Offset,
 }
 
-/// What a process remembers of one group's offset in one partition of the source.
+/// Tracks one group's offset in one partition of the source, to recognize a reset.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct OffsetHistory {
-    /// The highest offset that the destination can have from the mirror. A higher one is the group's own.
+    /// The highest offset that the mirror can have written at the destination. A higher one was
+    /// committed by the group itself.
     highest: Option<Offset>,
 }
 
 impl OffsetHistory {
-    /// The commit that the destination needs, given the one that it holds. The commit may fail or stay unanswered.
-    pub(super) fn next(
+    /// Returns the commit that the destination needs, if any, given its `current` one. That commit
+    /// may fail or get no response.
+    pub(super) fn next/*>next_commit*/(
         &mut self,
         source: &Commit,
-        held: Option<&Commit>,
+        current: Option<&Commit>,
         ends: Ends,
     ) -> Option<Commit> {
-        let wanted = ends.capped(source);
-        let held_offset = held.map(|held| held.0);
-        if held_offset > Some(source.0) {
-            return (held_offset <= self.highest).then_some(wanted);
+        let desired = ends.capped(source);
+        let current_offset = current.map(|current| current.0);
+        if current_offset > Some(source.0) {
+            return (current_offset <= self.highest).then_some(desired);
         }
         self.highest = Some(source.0);
-        let has_other_metadata = wanted == *source && held != Some(source);
-        (held_offset < Some(wanted.0) || has_other_metadata).then_some(wanted)
+        let has_other_metadata = desired == *source && current != Some(source);
+        (current_offset < Some(desired.0) || has_other_metadata).then_some(desired)
     }
 }
 
 impl Ends {
-    /// The source's commit, or the mirrored end if that is lower.
+    /// Returns the source's commit, or the mirrored end if that is lower.
     pub(super) fn capped(self, source: &Commit) -> Commit {
         if source.0 <= self.copied {
             return source.clone();
@@ -49,11 +53,12 @@ impl Ends {
         (self.copied, String::new())
     }
 
-    /// Where the destination's offset stands against the source's. One beyond the source's end counts as that end.
-    pub(super) fn compare(self, source: Offset, held: Option<Offset>) -> Ordering {
-        match held {
-            Some(held) if held > source => Ordering::Greater,
-            Some(held) if held >= source.min(self.source) && held <= self.copied => Ordering::Equal,
+    /// Orders the destination's `current` offset relative to the source's. An offset beyond the
+    /// source's log end counts as that end.
+    pub(super) fn compare(self, source: Offset, current: Option<Offset>) -> Ordering {
+        match current {
+            Some(current) if current > source => Ordering::Greater,
+            Some(current) if current >= source.min(self.source) && current <= self.copied => Ordering::Equal,
             _ => Ordering::Less,
         }
     }
@@ -76,10 +81,10 @@ mod tests {
     #[track_caller]
     fn check(rounds: &[(i64, Option<i64>, Option<i64>)]) {
         let mut history = OffsetHistory::default();
-        for (source, held, expected) in rounds {
-            let held = held.map(|held| commit(held, ""));
-            let next = history.next(&commit(*source, ""), held.as_ref(), ENDS);
-            assert_eq!(next.map(|next| next.0.0), *expected, "{source} {held:?}");
+        for (source, current, expected) in rounds {
+            let current = current.map(|current| commit(current, ""));
+            let next = history.next(&commit(*source, ""), current.as_ref(), ENDS);
+            assert_eq!(next.map(|next| next.0.0), *expected, "{source} {current:?}");
         }
     }
 
@@ -121,23 +126,23 @@ mod tests {
 
     #[test]
     fn metadata_goes_only_with_its_own_offset() {
-        let held = commit(5, "old");
+        let current = commit(5, "old");
         let next =
-            |offset| OffsetHistory::default().next(&commit(offset, "new"), Some(&held), ENDS);
+            |offset| OffsetHistory::default().next(&commit(offset, "new"), Some(&current), ENDS);
         assert_eq!(next(5), Some(commit(5, "new")));
         assert_eq!(next(150), Some(commit(100, "")));
     }
 
     #[test]
     fn a_capped_offset_is_equal_only_at_the_end_of_the_source() {
-        let held = Some(Offset(100));
-        assert_eq!(ENDS.compare(Offset(150), held), Ordering::Less);
+        let current = Some(Offset(100));
+        assert_eq!(ENDS.compare(Offset(150), current), Ordering::Less);
         assert_eq!(ENDS.compare(Offset(0), None), Ordering::Less);
-        assert_eq!(ENDS.compare(Offset(99), held), Ordering::Greater);
-        let level = Ends {
+        assert_eq!(ENDS.compare(Offset(99), current), Ordering::Greater);
+        let caught_up = Ends {
             source: Offset(100),
             ..ENDS
         };
-        assert_eq!(level.compare(Offset(150), held), Ordering::Equal);
+        assert_eq!(caught_up.compare(Offset(150), current), Ordering::Equal);
     }
 }

@@ -1,20 +1,20 @@
-//! Lists the groups of one cluster, and finds out whether the list may lack some.
+//! Lists the groups of one cluster, and detects whether the list may be incomplete.
 
 use corelog_client::{ListedGroup, TopicFilter};
 
 use super::side::Side;
 use crate::{Difference, DifferenceKind, Error, Severity};
 
-/// The leaders of this topic's partitions are the coordinators of groups.
+/// The internal topic whose partition leaders are the group coordinators.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// Returns the groups, and adds a difference to `gaps` for each reason why some may be missing.
+/// Lists the groups, and adds a difference to `failures` for each reason why some may be missing.
 pub(crate) async fn list_groups(
     side: &Side,
-    gaps: &mut Vec<Difference>,
+    failures: &mut Vec<Difference>,
 ) -> Result<Vec<ListedGroup>, Error> {
     let failed = |error| side.error(error, "list the groups");
-    let (listed, silent) = side.client.list_known_groups().await.map_err(failed)?;
+    let (listed, failed_brokers) = side.client.list_known_groups().await.map_err(failed)?;
     // A named request would be logged as a denial where the user may not describe this topic.
     let metadata = side
         .client
@@ -27,18 +27,18 @@ pub(crate) async fn list_groups(
         .into_iter()
         .flat_map(|topic| topic.partitions.values());
     let coordinators: Vec<_> = partitions.map(|partition| partition.leader).collect();
-    let mut add = |severity, why: String| {
-        let gap = Difference::new(
+    let mut add = |severity, reason: String| {
+        let failure = Difference::new(
             DifferenceKind::Groups,
             severity,
-            format!("groups may be missing: {why}"),
+            format!("groups may be missing: {reason}"),
         );
-        gaps.push(gap.with_remedy(format!(
+        failures.push(failure.with_remedy(format!(
             "Check the brokers of the {}, and try again.",
             side.name
         )));
     };
-    for (broker, error) in silent {
+    for (broker, error) in failed_brokers {
         if coordinators.is_empty() || coordinators.contains(&Some(broker.node)) {
             add(
                 Severity::Blocking,

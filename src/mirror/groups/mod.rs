@@ -1,5 +1,5 @@
-//! Compares the groups of two clusters, and brings their offsets and settings to the cluster that
-//! gets their topics' records.
+//! Compares the groups of two clusters, and copies their offsets and settings to the cluster that
+//! receives their topics' records.
 //!
 //! That cluster is the *receiver*, and the other one the *sender*. `rule.rs` has the decision for
 //! one offset. The mirror never changes a client's commit, and never joins a group.

@@ -11,15 +11,18 @@ use super::note::OffsetNote;
 
 /// One group's offsets in one partition of both clusters.
 pub(super) struct OffsetPair<'a> {
-    pub sent: Option<&'a Commit>,
-    pub held: Option<&'a Commit>,
-    /// The author of `held` by the receiver's coordinator. None if that stores no authors.
+    pub sent/*>sender*/: Option<&'a Commit>,
+    pub held/*>receiver*/: Option<&'a Commit>,
+    /// The author of the receiver's offset according to its coordinator. `None` if that stores no
+    /// authors.
     pub stored_author: Option<OffsetAuthor>,
+    /// The mirror's note from the last comparison.
     pub note: Option<OffsetNote>,
+    /// The lag at the sender, for a share group that reports one.
     pub share: Option<ShareLag>,
 }
 
-/// The sender's report on a share group, beside its start offset.
+/// A share group's lag in one partition of the sender.
 #[derive(Clone, Copy)]
 pub(super) struct ShareLag {
     /// The number of offsets up to the log's end that are not acknowledged.
@@ -31,7 +34,9 @@ pub(super) struct ShareLag {
 /// The strongest sign that the group's clients use the receiver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ReceiverUse {
+    /// There is no sign of use.
     Unused,
+    /// The group has members or its own offsets there, but not for this topic.
     OtherTopics,
     /// A client has committed for this topic, or may have.
     Commits,
@@ -43,45 +48,48 @@ pub(super) enum ReceiverUse {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum OffsetState {
     Equal,
-    /// The receiver's clients go on from their own offset.
+    /// The receiver's clients continue from their own offset.
     Moved,
     /// The receiver's offset stays because its author is unknown.
     Unattributed,
     /// The mirror has yet to write or delete the offset.
     Pending,
-    /// A transaction at the sender has yet to decide about the offset.
+    /// An open transaction at the sender commits the offset.
     Unstable,
     /// The partition is not being mirrored, so its offsets can't be compared.
-    Closed,
+    Closed/*>NotMirrored*/,
     /// The sender's offset is gone: it was deleted, or it has expired because the group has moved.
     Orphaned,
     /// Clients have committed in both clusters, and last at the sender.
     Conflict,
 }
 
+/// A change to a group's offset in one partition of the receiver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum OffsetWrite {
     Commit(Commit),
     Delete,
 }
 
+/// The state of a group's offset in one partition, and what the mirror must write for it.
 #[derive(Clone, Debug)]
-pub(super) struct Decision {
+pub(super) struct Decision/*>OffsetDecision*/ {
     pub state: OffsetState,
-    /// The rule was not applied, so the stored note stays.
+    /// Whether the rule was skipped, so that the stored note stays.
     pub is_deferred: bool,
-    /// With the state `Equal`, a write only makes the mirror the author.
+    /// The change to make at the receiver. With the state `Equal`, a write only makes the mirror
+    /// the author.
     pub write: Option<OffsetWrite>,
     /// The note to store before the write.
     pub note: Option<OffsetNote>,
     /// The first offset that the group would read at the sender.
     pub position: Option<Offset>,
-    /// A share group has acknowledged at least so many offsets above `position`.
+    /// A lower bound on the offsets above `position` that a share group has acknowledged.
     pub acknowledged_count: i64,
 }
 
 impl Decision {
-    /// Leaves the offset and its note as they are.
+    /// Creates a decision that leaves the offset and its note unchanged.
     pub(super) fn deferred(state: OffsetState) -> Self {
         Self {
             state,
@@ -95,20 +103,22 @@ impl Decision {
 }
 
 impl OffsetPair<'_> {
-    /// The author of the receiver's offset. The mirror may fill a place without an offset.
+    /// Returns the author of the receiver's offset. A missing offset counts as the mirror's, which
+    /// may then write one.
     pub(super) fn author(&self) -> OffsetAuthor {
-        let held = number(self.held);
+        let receiver = number(self.held);
         match (self.stored_author, &self.note) {
-            _ if held.is_none() => OffsetAuthor::Mirror,
+            _ if receiver.is_none() => OffsetAuthor::Mirror,
             (Some(author), _) if author != OffsetAuthor::Unknown => author,
             (_, None) => OffsetAuthor::Unknown,
-            (_, Some(note)) if held == note.held && note.is_earlier => OffsetAuthor::EarlierRole,
-            (_, Some(note)) if held == note.held || held == note.pending => OffsetAuthor::Mirror,
+            (_, Some(note)) if receiver == note.held && note.is_earlier => OffsetAuthor::EarlierRole,
+            (_, Some(note)) if receiver == note.held || receiver == note.pending => OffsetAuthor::Mirror,
             (_, Some(note)) if note.is_unknown => OffsetAuthor::Unknown,
             (_, Some(_)) => OffsetAuthor::Client,
         }
     }
 
+    /// Decides whether to write, delete or keep the receiver's offset, and updates `history`.
     pub(super) fn decide(
         &self,
         ends: Ends,
@@ -117,19 +127,19 @@ impl OffsetPair<'_> {
     ) -> Decision {
         let acknowledged_end = self.acknowledged_end(ends);
         let advanced = acknowledged_end.map(|end| (Offset(end), String::new()));
-        let sent = advanced.as_ref().or(self.sent);
-        let held = number(self.held);
-        let is_equal = number(sent) == held;
+        let sender = advanced.as_ref().or(self.sent);
+        let receiver = number(self.held);
+        let is_equal = number(sender) == receiver;
         let author = match self.author() {
-            // Only a coordinator can tell a client's commit from an equal one of the mirror.
+            // Only a coordinator can distinguish a client's commit from an equal one of the mirror.
             author if self.stored_author == Some(OffsetAuthor::Client) => author,
             OffsetAuthor::Unknown | OffsetAuthor::Client if is_equal => OffsetAuthor::Mirror,
             author => author,
         };
         let mut note = self.next_note(author, usage);
         note.acknowledged_end = acknowledged_end;
-        let historic = sent.and_then(|sent| history.next(sent, self.held, ends));
-        let (state, write) = match (author, sent) {
+        let fallback_commit = sender.and_then(|sender| history.next(sender, self.held, ends));
+        let (state, write) = match (author, sender) {
             _ if usage == ReceiverUse::Members => {
                 *history = OffsetHistory::default();
                 (OffsetState::Moved, None)
@@ -140,17 +150,17 @@ impl OffsetPair<'_> {
             }
             (OffsetAuthor::Client, _) => (OffsetState::Moved, None),
             (OffsetAuthor::Unknown, None) => (OffsetState::Unattributed, None),
-            (OffsetAuthor::Unknown, Some(sent)) => match historic {
+            (OffsetAuthor::Unknown, Some(sender)) => match fallback_commit {
                 Some(commit) => (OffsetState::Pending, Some(OffsetWrite::Commit(commit))),
-                None => (self.state_against(sent, ends), None),
+                None => (self.state_against(sender, ends), None),
             },
-            (_, Some(sent)) => self.follow(sent, author, ends),
+            (_, Some(sender)) => self.follow(sender, author, ends),
             // The offsets of a group that has moved expire at the sender.
             (_, None) if note.had_members || usage == ReceiverUse::Commits => {
                 (OffsetState::Moved, None)
             }
             // A consumer without membership leaves no trace while it waits at the log's end.
-            (_, None) if usage == ReceiverUse::OtherTopics && held >= Some(ends.source.0) => {
+            (_, None) if usage == ReceiverUse::OtherTopics && receiver >= Some(ends.source.0) => {
                 (OffsetState::Orphaned, None)
             }
             (_, None) => (OffsetState::Pending, Some(OffsetWrite::Delete)),
@@ -158,7 +168,7 @@ impl OffsetPair<'_> {
         if let Some(OffsetWrite::Commit((offset, _))) = &write {
             note.pending = Some(offset.0);
         }
-        let position = sent.map(|(offset, _)| *offset);
+        let position = sender.map(|(offset, _)| *offset);
         let acknowledged = self.share.zip(position).map(|(share, position)| {
             share
                 .end_before
@@ -170,70 +180,75 @@ impl OffsetPair<'_> {
             state,
             is_deferred: false,
             write,
-            note: (sent.is_some() || held.is_some()).then_some(note),
+            note: (sender.is_some() || receiver.is_some()).then_some(note),
             position,
             acknowledged_count: acknowledged.unwrap_or(0).max(0),
         }
     }
 
-    /// Decides about an offset that the mirror may replace.
-    fn follow(
+    /// Returns the state and the write for an offset that the mirror may replace.
+    fn follow/*>follow_sender*/(
         &self,
-        sent: &Commit,
+        sender: &Commit,
         author: OffsetAuthor,
         ends: Ends,
     ) -> (OffsetState, Option<OffsetWrite>) {
-        let wanted = ends.capped(sent);
-        if self.held != Some(&wanted) {
-            return (OffsetState::Pending, Some(OffsetWrite::Commit(wanted)));
+        let desired = ends.capped(sender);
+        if self.held != Some(&desired) {
+            return (OffsetState::Pending, Some(OffsetWrite::Commit(desired)));
         }
         // The write also drops what a share group had acknowledged before the last switch.
         let adopts = self.stored_author.unwrap_or(author) != OffsetAuthor::Mirror;
         (
-            self.state_against(sent, ends),
-            adopts.then_some(OffsetWrite::Commit(wanted)),
+            self.state_against(sender, ends),
+            adopts.then_some(OffsetWrite::Commit(desired)),
         )
     }
 
-    fn state_against(&self, sent: &Commit, ends: Ends) -> OffsetState {
-        match ends.compare(sent.0, self.held.map(|(offset, _)| *offset)) {
+    /// Classifies the receiver's offset by whether it is below, at or above the sender's.
+    fn state_against(&self, sender: &Commit, ends: Ends) -> OffsetState {
+        match ends.compare(sender.0, self.held.map(|(offset, _)| *offset)) {
             Ordering::Less => OffsetState::Pending,
             Ordering::Equal => OffsetState::Equal,
             Ordering::Greater => OffsetState::Unattributed,
         }
     }
 
+    /// Returns the note that records the current offsets, before any write.
     fn next_note(&self, author: OffsetAuthor, usage: ReceiverUse) -> OffsetNote {
         let mut note = self.note.clone().unwrap_or_default();
-        let sent = number(self.sent);
-        let held = number(self.held);
+        let sender = number(self.sent);
+        let receiver = number(self.held);
         let has_members = usage == ReceiverUse::Members;
-        let has_sender_committed = sent.is_some() && sent != note.sent;
+        let has_sender_committed = sender.is_some() && sender != note.sent;
         // The next commit at the receiver ends a conflict, because the group goes on there.
         let is_conflict = author == OffsetAuthor::Client
             && !has_members
-            && sent != held
-            && (has_sender_committed || note.conflict == held);
-        note.conflict = held.filter(|_| is_conflict);
+            && sender != receiver
+            && (has_sender_committed || note.conflict == receiver);
+        note.conflict = receiver.filter(|_| is_conflict);
         note.had_members = has_members || note.had_members && !has_sender_committed;
         note.is_earlier = author == OffsetAuthor::EarlierRole;
         note.is_unknown = author == OffsetAuthor::Unknown;
-        note.sent = sent;
+        note.sent = sender;
         note.reversed = None;
         match author {
             OffsetAuthor::Mirror | OffsetAuthor::EarlierRole => {
-                note.held = held;
-                note.pending = note.pending.filter(|pending| Some(*pending) != held);
+                note.held = receiver;
+                note.pending = note.pending.filter(|pending| Some(*pending) != receiver);
             }
             // A client that seeks back to the mirror's last offset stays the author.
-            OffsetAuthor::Client => (note.held, note.pending) = (None, None),
+            OffsetAuthor::Client => {
+                note.held = None;
+                note.pending = None;
+            }
             OffsetAuthor::Unknown => {}
         }
         note
     }
 
-    /// The end of the offsets that a share group has acknowledged without a gap, if that is known
-    /// to lie above its start. Kafka stores a new start only with the next acknowledgement.
+    /// Returns the end of the offsets that a share group has acknowledged without a gap, if that is
+    /// known to lie above its start. Kafka stores a new start only with the next acknowledgement.
     fn acknowledged_end(&self, ends: Ends) -> Option<i64> {
         let ShareLag { lag, end_before } = self.share?;
         let start = number(self.sent)?;
@@ -247,7 +262,7 @@ impl OffsetPair<'_> {
     }
 }
 
-fn number(commit: Option<&Commit>) -> Option<i64> {
+fn number/*>raw_offset*/(commit: Option<&Commit>) -> Option<i64> {
     commit.map(|(offset, _)| offset.0)
 }
 

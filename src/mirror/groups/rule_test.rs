@@ -1,3 +1,5 @@
+//! Tests the offset rule over successive rounds.
+
 use OffsetState::{Conflict, Equal, Moved, Orphaned, Pending, Unattributed};
 
 use super::*;
@@ -5,12 +7,14 @@ use crate::difference::SwitchDirection;
 
 /// One partition whose receiver stores no authors, as Kafka. Each round runs in a new process.
 struct Clusters {
-    sent: Option<i64>,
-    held: Option<i64>,
+    sent/*>sender*/: Option<i64>,
+    held/*>receiver*/: Option<i64>,
     note: Vec<u8>,
     direction: SwitchDirection,
     usage: ReceiverUse,
+    /// The log end offset in both clusters.
     end: i64,
+    /// The lag at the sender, if the group is a share group.
     lag: Option<i64>,
 }
 
@@ -31,12 +35,12 @@ impl Clusters {
 
     /// Stores the note, but writes no offset.
     fn decide(&mut self) -> Decision {
-        let [sent, held] =
+        let [sender, receiver] =
             [self.sent, self.held].map(|offset| Some((Offset(offset?), String::new())));
         let end = Offset(self.end);
         let pair = OffsetPair {
-            sent: sent.as_ref(),
-            held: held.as_ref(),
+            sent: sender.as_ref(),
+            held: receiver.as_ref(),
             stored_author: None,
             note: OffsetNote::decode(&self.note, self.direction),
             share: self.lag.map(|lag| ShareLag {
@@ -62,14 +66,14 @@ impl Clusters {
 
     /// Runs a round with the sender's offset, and checks the state and the receiver's offset.
     #[track_caller]
-    fn check(&mut self, sent: Option<i64>, state: OffsetState, held: Option<i64>) {
-        self.sent = sent;
+    fn check(&mut self, sender: Option<i64>, state: OffsetState, receiver: Option<i64>) {
+        self.sent = sender;
         match self.decide().write {
             Some(OffsetWrite::Commit((offset, _))) => self.held = Some(offset.0),
             Some(OffsetWrite::Delete) => self.held = None,
             None => {}
         }
-        assert_eq!((self.decide().state, self.held), (state, held));
+        assert_eq!((self.decide().state, self.held), (state, receiver));
     }
 }
 
@@ -83,11 +87,11 @@ fn the_mirror_lowers_and_deletes_its_own_offset() {
 
 #[test]
 fn an_interrupted_write_belongs_to_the_mirror_whether_it_has_arrived_or_not() {
-    for held in [500, 600] {
+    for receiver in [500, 600] {
         let mut clusters = Clusters::mirrored_at(500);
         clusters.sent = Some(600);
         assert_eq!(clusters.decide().state, Pending);
-        clusters.held = Some(held);
+        clusters.held = Some(receiver);
         clusters.check(Some(100), Equal, Some(100));
     }
 }
@@ -105,10 +109,10 @@ fn a_commit_of_a_client_stays_and_conflicts_with_a_later_one_at_the_sender() {
 
 #[test]
 fn after_a_switch_the_old_primary_follows_unless_a_client_has_committed_there() {
-    for (held, state, after) in [(500, Equal, 100), (700, Conflict, 700)] {
+    for (receiver, state, after) in [(500, Equal, 100), (700, Conflict, 700)] {
         let mut clusters = Clusters::mirrored_at(500);
         clusters.direction = SwitchDirection::ToSource;
-        clusters.held = Some(held);
+        clusters.held = Some(receiver);
         clusters.check(Some(100), state, Some(after));
     }
 }
@@ -148,7 +152,8 @@ fn a_share_group_starts_behind_all_that_it_has_acknowledged_without_a_gap() {
     assert_eq!(clusters.decide().acknowledged_count, 400);
     clusters.lag = Some(0);
     clusters.check(Some(500), Equal, Some(1000));
-    (clusters.end, clusters.lag) = (1200, Some(200));
+    clusters.end = 1200;
+    clusters.lag = Some(200);
     clusters.check(Some(500), Equal, Some(1000));
     assert_eq!(clusters.decide().acknowledged_count, 0);
     // The group is reset to its stored start.

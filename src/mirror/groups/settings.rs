@@ -1,4 +1,4 @@
-//! Compares the settings of groups, and carries them over.
+//! Compares the settings of groups, and copies them to the receiver.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,10 @@ use super::side::Side;
 use super::view::GroupKind;
 use crate::{Error, Severity};
 
-/// Kafka's source of a value that is set for the group itself.
-const OWN: ConfigSource = ConfigSource::Other(8);
-/// These decide which records a share group gets, so the brokers' defaults count too.
+/// Kafka's config source for a value that is set on the group itself.
+const OWN/*>DYNAMIC_GROUP_CONFIG*/: ConfigSource = ConfigSource::Other(8);
+/// The settings that decide which records a share group gets. For these, the brokers' defaults are
+/// compared too.
 const DELIVERY_KEYS: [&str; 4] = [
     "share.auto.offset.reset",
     "share.delivery.count.limit",
@@ -24,62 +25,66 @@ const DELIVERY_KEYS: [&str; 4] = [
     "share.record.lock.duration.ms",
 ];
 
-type Described = BTreeMap<String, Result<Vec<ConfigEntry>, ClientError>>;
+/// The outcome of DescribeConfigs for each group, by id.
+type Described/*>SettingsByGroup*/ = BTreeMap<String, Result<Vec<ConfigEntry>, ClientError>>;
 
 /// A setting that differs, and the change that makes the receiver's value equal.
 #[derive(PartialEq, Debug)]
-struct Mismatch {
+struct Mismatch/*>SettingMismatch*/ {
     /// The sender's `key=value`.
     setting: String,
     change: ConfigChange,
 }
 
-/// Returns the differences that remain, by group.
+/// Compares the groups' settings, and copies them if the round may write. Returns the differences
+/// that remain, by group.
 pub(super) async fn reconcile(
     groups: &[&Group],
     round: &RoundContext,
 ) -> Result<BTreeMap<String, Vec<Finding>>, Error> {
-    let from = &round.sides.from;
-    let to = &round.sides.to;
+    let sender = &round.sides.from;
+    let receiver = &round.sides.to;
     let mut ids = Vec::new();
     for group in groups {
-        // No setting applies to a classic group, and Kafka 3 logs an error for each question.
+        // No setting applies to a classic group, and Kafka 3 logs an error for each such request.
         if group.kind != GroupKind::Classic || round.roles.are_both_corelog() {
             ids.push(group.id.as_str());
         }
     }
-    let sent = describe(from, &ids).await?;
-    let held = describe(to, &ids).await?;
-    let mut found = BTreeMap::new();
+    let at_sender = describe(sender, &ids).await?;
+    let at_receiver = describe(receiver, &ids).await?;
+    let mut by_group = BTreeMap::new();
     for group in groups {
-        let findings = match (sent.get(&group.id), held.get(&group.id)) {
-            (Some(Ok(sent)), Some(Ok(held))) => {
-                align(group, mismatches(group.kind, sent, held), round).await
+        let findings = match (at_sender.get(&group.id), at_receiver.get(&group.id)) {
+            (Some(Ok(at_sender)), Some(Ok(at_receiver))) => {
+                align(group, mismatches(group.kind, at_sender, at_receiver), round).await
             }
             _ if group.kind == GroupKind::Classic => continue,
-            (Some(Ok(sent)), Some(Err(error))) if sent.iter().any(|entry| entry.source == OWN) => {
-                let own = mismatches(GroupKind::Modern, sent, &[]);
-                own.iter().map(|one| refused(one, error, to)).collect()
+            (Some(Ok(at_sender)), Some(Err(error))) if at_sender.iter().any(|entry| entry.source == OWN) => {
+                let explicit = mismatches(GroupKind::Modern, at_sender, &[]);
+                explicit.iter().map(|mismatch| refused(mismatch, error, receiver)).collect()
             }
-            (Some(Err(error)), _) => vec![unreadable(error, from)],
-            (_, Some(Err(error))) => vec![unreadable(error, to)],
+            (Some(Err(error)), _) => vec![unreadable(error, sender)],
+            (_, Some(Err(error))) => vec![unreadable(error, receiver)],
             _ => continue,
         };
-        found.insert(group.id.clone(), findings);
+        by_group.insert(group.id.clone(), findings);
     }
-    Ok(found)
+    Ok(by_group)
 }
 
-async fn describe(side: &Side, groups: &[&str]) -> Result<Described, Error> {
+async fn describe/*>read_group_settings*/(side: &Side, groups: &[&str]) -> Result<Described, Error> {
     let described = side.client.groups_settings(groups).await;
     described.map_err(|error| side.error(error, "read the settings of groups"))
 }
 
-fn mismatches(kind: GroupKind, sent: &[ConfigEntry], held: &[ConfigEntry]) -> Vec<Mismatch> {
-    let differing = sent.iter().filter_map(|entry| {
+/// Returns the settings that differ, if they are set on the group in either cluster or affect a
+/// share group's delivery.
+fn mismatches/*>find_mismatches*/(kind: GroupKind, at_sender: &[ConfigEntry], at_receiver: &[ConfigEntry]) -> Vec<Mismatch> {
+    let differing = at_sender.iter().filter_map(|entry| {
         let key = &entry.name;
         let value = entry.value.as_deref().unwrap_or_default();
-        let other = held.iter().find(|other| other.name == *key);
+        let other = at_receiver.iter().find(|other| other.name == *key);
         let decides_delivery = kind == GroupKind::Share && DELIVERY_KEYS.contains(&key.as_str());
         let change = match other {
             Some(other) if other.value.as_deref().unwrap_or_default() == value => return None,
@@ -96,12 +101,14 @@ fn mismatches(kind: GroupKind, sent: &[ConfigEntry], held: &[ConfigEntry]) -> Ve
     differing.collect()
 }
 
-async fn align(group: &Group, mismatches: Vec<Mismatch>, round: &RoundContext) -> Vec<Finding> {
+/// Applies or validates the changes at the receiver, unless the group is in use there. Returns a
+/// finding for each mismatch that remains.
+async fn align/*>resolve_mismatches*/(group: &Group, mismatches: Vec<Mismatch>, round: &RoundContext) -> Vec<Finding> {
     if mismatches.is_empty() {
         return Vec::new();
     }
-    let to = &round.sides.to;
-    let lacks = |one: &Mismatch| format!("it lacks its setting {} at the {}", one.setting, to.name);
+    let receiver = &round.sides.to;
+    let describe_missing = |mismatch: &Mismatch| format!("it lacks its setting {} at the {}", mismatch.setting, receiver.name);
     let states = || group.decisions.values().map(|decision| decision.state);
     let has_moved = states().next().is_some() && states().all(|state| state == OffsetState::Moved);
     // Settings have no author, and they apply to all topics of the group.
@@ -119,50 +126,52 @@ async fn align(group: &Group, mismatches: Vec<Mismatch>, round: &RoundContext) -
         };
         return mismatches
             .iter()
-            .map(|one| Finding::new(severity, lacks(one), remedy.to_owned()))
+            .map(|mismatch| Finding::new(severity, describe_missing(mismatch), remedy.to_owned()))
             .collect();
     }
     let validate_only = round.mode == Mode::Compare || !is_current(group, round).await;
     let resource = ConfigResource::Group(group.id.clone());
-    let changes: Vec<_> = mismatches.iter().map(|one| one.change.clone()).collect();
-    let together = to
+    let changes: Vec<_> = mismatches.iter().map(|mismatch| mismatch.change.clone()).collect();
+    let combined = receiver
         .client
         .alter_configs(&resource, &changes, validate_only)
         .await;
-    let mut found = Vec::new();
-    for one in &mismatches {
-        let outcome = match &together {
+    let mut findings = Vec::new();
+    for mismatch in &mismatches {
+        let outcome = match &combined {
             // One refused value must not hold back the others.
             Err(error) if changes.len() > 1 && !error.is_retriable() => {
-                to.client
-                    .alter_configs(&resource, std::slice::from_ref(&one.change), validate_only)
+                receiver.client
+                    .alter_configs(&resource, std::slice::from_ref(&mismatch.change), validate_only)
                     .await
             }
             outcome => outcome.clone(),
         };
         if let Err(error) = outcome {
-            found.push(refused(one, &error, to));
+            findings.push(refused(mismatch, &error, receiver));
         } else if validate_only {
             let remedy = "'corelog mirror run' and a planned switch carry it over.";
-            found.push(Finding::new(
+            findings.push(Finding::new(
                 Severity::Pending,
-                lacks(one),
+                describe_missing(mismatch),
                 remedy.to_owned(),
             ));
         }
     }
-    found
+    findings
 }
 
-/// Whether the group's topics still go to the receiver. After a switch, its settings are the newer.
-async fn is_current(group: &Group, round: &RoundContext) -> bool {
-    round.sides.roles().await.is_ok_and(|now| {
+/// Returns whether the group's topics are still mirrored to the receiver. After a switch, the
+/// receiver's settings are the newer ones.
+async fn is_current/*>is_still_mirrored*/(group: &Group, round: &RoundContext) -> bool {
+    round.sides.roles().await.is_ok_and(|current| {
         let mut topics = group.topics.intersection(&round.topics);
-        topics.all(|topic| now.flowing(topic).is_some() && round.roles.agree(&now, topic))
+        topics.all(|topic| current.flowing(topic).is_some() && round.roles.agree(&current, topic))
     })
 }
 
-fn refused(mismatch: &Mismatch, error: &ClientError, side: &Side) -> Finding {
+/// Returns the blocking finding for a setting that a cluster refuses.
+fn refused/*>refused_finding*/(mismatch: &Mismatch, error: &ClientError, side: &Side) -> Finding {
     Finding::new(
         Severity::Blocking,
         format!("the {} refuses its setting {}: {error}", side.name, mismatch.setting),
@@ -170,7 +179,8 @@ fn refused(mismatch: &Mismatch, error: &ClientError, side: &Side) -> Finding {
     )
 }
 
-fn unreadable(error: &ClientError, side: &Side) -> Finding {
+/// Returns the warning for a group whose settings can't be read.
+fn unreadable/*>unreadable_finding*/(error: &ClientError, side: &Side) -> Finding {
     Finding::remark(
         format!("its settings can't be read at the {}: {error}", side.name),
         "Allow the mirror's user DescribeConfigs on the group there, or compare the settings yourself.".to_owned(),
@@ -183,7 +193,7 @@ mod tests {
 
     #[test]
     fn own_values_follow_and_defaults_only_where_they_decide_about_delivery() {
-        let change = |key: &str, sent, held| {
+        let change = |key: &str, at_sender, at_receiver| {
             let entry = |value: &str, source| {
                 [ConfigEntry {
                     name: key.to_owned(),
@@ -193,8 +203,8 @@ mod tests {
                     sensitive: false,
                 }]
             };
-            let mut found = mismatches(GroupKind::Share, &entry("3", sent), &entry("5", held));
-            found.pop().map(|mismatch| mismatch.change)
+            let mut differing = mismatches(GroupKind::Share, &entry("3", at_sender), &entry("5", at_receiver));
+            differing.pop().map(|mismatch| mismatch.change)
         };
         let set = |key: &str| Some(ConfigChange::Set(key.to_owned(), "3".to_owned()));
         let inherited = ConfigSource::Default;

@@ -1,4 +1,5 @@
-//! Questions to one cluster. Errors name the cluster, and a partition without a leader holds up no other.
+//! Queries to one cluster. Errors name the cluster, and a partition without a leader delays no
+//! other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +11,14 @@ use corelog_client::{
 
 use crate::Error;
 
-pub(super) type Targets = BTreeMap<String, MirroredTopic>;
+/// A cluster's topics that have a mirror target, by name.
+pub(super) type Targets/*>TargetsByTopic*/ = BTreeMap<String, MirroredTopic>;
 
+/// A client of the source or the destination, with queries that skip offline partitions.
 #[derive(Clone)]
-pub(crate) struct Side {
+pub(crate) struct Side/*>ClusterSide*/ {
     pub(crate) client: Client,
+    /// The cluster's name in messages: "source" or "destination".
     pub(super) name: &'static str,
 }
 
@@ -26,15 +30,16 @@ impl Side {
         }
     }
 
-    pub(crate) fn error(&self, error: ClientError, what: &str) -> Error {
-        Error::of(error, format!("{what} at the {}", self.name))
+    /// Wraps a client error with the failed `action`, a verb phrase, and this cluster's name.
+    pub(crate) fn error/*>request_error*/(&self, error: ClientError, action: &str) -> Error {
+        Error::of(error, format!("{action} at the {}", self.name))
     }
 
-    /// None if the cluster has no roles, as Kafka.
+    /// Lists the mirror targets. Returns `None` for a cluster without mirror roles, such as Kafka.
     pub(super) async fn targets(&self) -> Result<Option<Targets>, Error> {
         match self.client.mirrored_topics().await {
-            Ok(all) => Ok(Some(
-                all.into_iter()
+            Ok(topics) => Ok(Some(
+                topics.into_iter()
                     .map(|topic| (topic.name.clone(), topic))
                     .collect(),
             )),
@@ -43,30 +48,32 @@ impl Side {
         }
     }
 
+    /// Requests the metadata of these topics.
     pub(crate) async fn metadata(&self, topics: &[MirroredTopic]) -> Result<Metadata, Error> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let metadata = self.client.metadata(TopicFilter::Named(&names)).await;
         metadata.map_err(|error| self.error(error, "describe the topics"))
     }
 
-    /// Leaves out the partitions that are offline, by the latest metadata or by their answer.
-    pub(crate) async fn standings(
+    /// Reads the partitions' mirroring status. Omits those that are offline according to the cached
+    /// metadata or their response.
+    pub(crate) async fn standings/*>partition_statuses*/(
         &self,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, MirrorStanding>, Error> {
-        let mut found = BTreeMap::new();
-        for (at, standing) in self.client.mirror_standings(&self.led(partitions)).await {
-            match standing {
-                Ok(standing) => found.insert(at, standing),
+        let mut statuses = BTreeMap::new();
+        for (partition, status) in self.client.mirror_standings(&self.led(partitions)).await {
+            match status {
+                Ok(status) => statuses.insert(partition, status),
                 Err(error) if error.is_retriable() => continue,
                 Err(error) => return Err(self.error(error, "describe the mirrors")),
             };
         }
-        Ok(found)
+        Ok(statuses)
     }
 
-    /// High watermarks. Leaves out the partitions that give none.
-    pub(super) async fn ends(
+    /// Reads the high watermarks. Omits the partitions that return none.
+    pub(super) async fn ends/*>high_watermarks*/(
         &self,
         partitions: &[TopicPartition],
     ) -> BTreeMap<TopicPartition, Offset> {
@@ -74,58 +81,60 @@ impl Side {
             .await
     }
 
-    /// The log starts of all these partitions.
-    pub(super) async fn starts(
+    /// Reads the log start offsets. Fails if any partition has an error.
+    pub(super) async fn starts/*>log_starts*/(
         &self,
         partitions: BTreeSet<TopicPartition>,
     ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
-        let asked = partitions
+        let requested = partitions
             .into_iter()
-            .map(|at| (at, OffsetAt::Earliest))
+            .map(|partition| (partition, OffsetAt::Earliest))
             .collect();
         let mut starts = BTreeMap::new();
-        for (at, found) in self
+        for (partition, listed) in self
             .client
-            .list_offsets(asked, Isolation::Uncommitted)
+            .list_offsets(requested, Isolation::Uncommitted)
             .await
         {
-            let found = found.map_err(|error| self.error(error, "read the log starts"))?;
-            starts.insert(at, found.offset.unwrap_or_default());
+            let listed = listed.map_err(|error| self.error(error, "read the log starts"))?;
+            starts.insert(partition, listed.offset.unwrap_or_default());
         }
         Ok(starts)
     }
 
-    /// Leaves out the partitions that give no offset.
-    pub(super) async fn offsets(
+    /// Requests one offset of each partition. Omits the partitions that return none.
+    pub(super) async fn offsets/*>list_offsets*/(
         &self,
         partitions: &[TopicPartition],
-        which: OffsetAt,
+        spec: OffsetAt,
         isolation: Isolation,
     ) -> BTreeMap<TopicPartition, Offset> {
-        let asked = self
+        let requested = self
             .led(partitions)
             .into_iter()
-            .map(|at| (at, which))
+            .map(|partition| (partition, spec))
             .collect();
-        let found = self.client.list_offsets(asked, isolation).await;
-        found
+        let listed = self.client.list_offsets(requested, isolation).await;
+        listed
             .into_iter()
-            .filter_map(|(at, found)| Some((at, found.ok()?.offset?)))
+            .filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?)))
             .collect()
     }
 
-    fn led(&self, partitions: &[TopicPartition]) -> Vec<TopicPartition> {
-        let known = self.client.known();
-        let is_led = |at: &&TopicPartition| leader_address(&known, at).is_some();
-        partitions.iter().filter(is_led).cloned().collect()
+    /// Returns the partitions that have a leader according to the cached metadata.
+    fn led/*>online_partitions*/(&self, partitions: &[TopicPartition]) -> Vec<TopicPartition> {
+        let metadata = self.client.known();
+        let has_leader = |partition: &&TopicPartition| leader_address(&metadata, partition).is_some();
+        partitions.iter().filter(has_leader).cloned().collect()
     }
 }
 
-pub(crate) fn leader_address(metadata: &Metadata, at: &TopicPartition) -> Option<String> {
+/// Returns the address of a partition's leader, or `None` if it has none.
+pub(crate) fn leader_address(metadata: &Metadata, topic_partition: &TopicPartition) -> Option<String> {
     let partition = metadata
         .topics
-        .get(&at.topic)?
+        .get(&topic_partition.topic)?
         .partitions
-        .get(&at.partition)?;
+        .get(&topic_partition.partition)?;
     Some(metadata.brokers.get(&partition.leader?)?.address())
 }

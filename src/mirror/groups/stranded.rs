@@ -10,7 +10,8 @@ use super::note::OffsetNote;
 use crate::Severity;
 use crate::difference::SwitchDirection;
 
-/// The gravest such commit of a group.
+/// Returns a finding for the most severe of a group's commits at the source that were never
+/// mirrored.
 pub(super) fn stranded_commit(group: &Group, round: &RoundContext) -> Option<Finding> {
     let (source, destination, topics) = if round.translates_offsets {
         (&group.receiver, &group.sender, &round.topics)
@@ -19,36 +20,38 @@ pub(super) fn stranded_commit(group: &Group, round: &RoundContext) -> Option<Fin
     };
     let commits = source.offsets.commits.iter();
     let stranded = commits
-        .filter(|(at, _)| topics.contains(&at.topic))
-        .filter_map(|(at, (offset, _))| {
-            let kept = destination.offsets.commits.get(at).map(|(kept, _)| kept.0);
-            let note = forward_note(group, at).unwrap_or_default();
-            if [kept, note.sent].contains(&Some(offset.0)) {
+        .filter(|(partition, _)| topics.contains(&partition.topic))
+        .filter_map(|(partition, (offset, _))| {
+            let at_destination = destination.offsets.commits.get(partition).map(|(at_destination, _)| at_destination.0);
+            let note = forward_note(group, partition).unwrap_or_default();
+            if [at_destination, note.sent].contains(&Some(offset.0)) {
                 return None;
             }
-            let may_skip = kept
-                .is_none_or(|value| value > offset.0 && [note.held, note.pending].contains(&kept));
+            // The group may skip records if the destination has no offset, or a higher one that the
+            // mirror wrote.
+            let may_skip = at_destination
+                .is_none_or(|value| value > offset.0 && [note.held, note.pending].contains(&at_destination));
             let blocks = may_skip && !round.translates_offsets && group.notes.is_some();
-            Some((blocks, at, offset.0, kept))
+            Some((blocks, partition, offset.0, at_destination))
         });
-    let (blocks, at, offset, kept) = stranded.max()?;
+    let (blocks, partition, offset, at_destination) = stranded.max()?;
     let severity = if blocks {
         Severity::Blocking
     } else {
         Severity::Warning
     };
-    let kept = kept.map_or("no offset".to_owned(), |kept| kept.to_string());
-    let why = format!(
-        "its commit at the source was not mirrored, and the way back may replace it: {at} has {offset} at the source and {kept} at the destination"
+    let at_destination = at_destination.map_or("no offset".to_owned(), |at_destination| at_destination.to_string());
+    let message = format!(
+        "its commit at the source was not mirrored, and the way back may replace it: {partition} has {offset} at the source and {at_destination} at the destination"
     );
     let remedy = "To keep it, first set it at the destination with 'corelog group seek'.";
-    Some(Finding::new(severity, why, remedy.to_owned()).at(at))
+    Some(Finding::new(severity, message, remedy.to_owned()).at(partition))
 }
 
-/// The note in which the source is the sender.
-fn forward_note(group: &Group, at: &TopicPartition) -> Option<OffsetNote> {
+/// Returns a partition's note, decoded with the source as the sender.
+fn forward_note(group: &Group, partition: &TopicPartition) -> Option<OffsetNote> {
     OffsetNote::decode(
-        group.notes.as_ref()?.get(at)?,
+        group.notes.as_ref()?.get(partition)?,
         SwitchDirection::ToDestination,
     )
 }

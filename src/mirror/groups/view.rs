@@ -14,26 +14,28 @@ use corelog_wire::kafka::{ErrorCode, OffsetAuthor};
 pub(super) struct GroupView {
     /// The brokers that list the group.
     pub listed_by: Vec<NodeId>,
-    /// The listing shows no members, which saves a request.
+    /// Whether the listing shows no members, which saves describing the group.
     pub is_listed_empty: bool,
     pub members: Members,
-    /// Of all topics.
+    /// The group's offsets in all topics.
     pub offsets: GroupOffsets,
-    /// None if the cluster stores no authors for the group, or was not asked.
+    /// The author of each offset. `None` if the cluster stores none for the group, or they were not
+    /// requested.
     pub authors: Option<BTreeMap<TopicPartition, OffsetAuthor>>,
 }
 
+/// A group's members in one cluster, and the topics that they read.
 #[derive(Default)]
-pub(super) struct Members {
+pub(super) struct Members/*>GroupMembers*/ {
     /// The assigned topics of each member.
     assigned: Vec<BTreeSet<String>>,
-    /// Each member may read any topic, as during a rebalance.
-    is_unclear: bool,
-    /// The members read a topic that the client may not describe. They count as one.
+    /// Whether the assignments are not reliable, as during a rebalance.
+    is_unclear/*>may_read_any_topic*/: bool,
+    /// Whether the members read a topic that the client may not describe. They then count as one.
     pub are_hidden: bool,
 }
 
-/// The requests that read and write a group's offsets.
+/// The type of a group, which determines the requests for its offsets and settings.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum GroupKind {
     #[default]
@@ -44,6 +46,7 @@ pub(super) enum GroupKind {
 }
 
 impl GroupView {
+    /// Records that a broker has listed the group.
     pub(super) fn add_listing(&mut self, listed: &ListedGroup) {
         self.listed_by.push(listed.coordinator);
         self.is_listed_empty = listed.state == "Empty";
@@ -53,20 +56,22 @@ impl GroupView {
         !self.listed_by.is_empty()
     }
 
-    /// A broker that is cut off from its controller goes on answering with old offsets.
+    /// Returns whether a broker lists the group, but another one returned its offsets. A broker
+    /// that is cut off from its controller keeps responding with stale offsets.
     pub(super) fn has_rival_coordinator(&self) -> bool {
-        let answering = self.offsets.coordinator;
-        answering.is_some_and(|node| self.listed_by.iter().any(|other| *other != node))
+        let responder = self.offsets.coordinator;
+        responder.is_some_and(|node| self.listed_by.iter().any(|other| *other != node))
     }
 
-    /// The topics that the group has offsets or assignments for, with repeats.
+    /// Returns the topics that the group has offsets or assignments for, with duplicates.
     pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
         let partitions = self.offsets.commits.keys().chain(&self.offsets.unstable);
-        partitions.map(|at| &at.topic).chain(self.members.topics())
+        partitions.map(|partition| &partition.topic).chain(self.members.topics())
     }
 }
 
 impl Members {
+    /// Requests a group's members from its coordinator.
     pub(super) async fn read(client: &Client, group: &str) -> Result<Self, ClientError> {
         match client.describe_group(group).await {
             Ok(described) => Ok(Self::of(&described)),
@@ -79,10 +84,11 @@ impl Members {
         }
     }
 
-    fn of(described: &DescribedGroup) -> Self {
+    /// Extracts the assigned topics of each member.
+    fn of/*>from_description*/(described: &DescribedGroup) -> Self {
         let members = described.members.iter();
         let assigned: Vec<BTreeSet<_>> = members
-            .map(|member| member.assigned.iter().map(|at| at.topic.clone()).collect())
+            .map(|member| member.assigned.iter().map(|partition| partition.topic.clone()).collect())
             .collect();
         Self {
             is_unclear: described.state != "Stable" || assigned.iter().all(BTreeSet::is_empty),
@@ -95,11 +101,12 @@ impl Members {
         self.assigned.len()
     }
 
+    /// Returns the members' assigned topics, with duplicates.
     pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
         self.assigned.iter().flatten()
     }
 
-    /// The number of members that may read one of these topics.
+    /// Returns the number of members that may read one of these topics.
     pub(super) fn reader_count(&self, topics: &BTreeSet<String>) -> usize {
         self.assigned
             .iter()
@@ -109,7 +116,8 @@ impl Members {
 }
 
 impl GroupKind {
-    pub(super) fn of(listed: &ListedGroup) -> Self {
+    /// Returns the type that a listing reports. An unknown type counts as classic.
+    pub(super) fn of/*>from_listing*/(listed: &ListedGroup) -> Self {
         match listed.kind.to_ascii_lowercase().as_str() {
             "share" => Self::Share,
             "consumer" | "streams" => Self::Modern,
@@ -117,7 +125,8 @@ impl GroupKind {
         }
     }
 
-    /// The offsets in the named partitions, or else in all. A group that doesn't exist has none.
+    /// Reads a group's offsets in the named partitions, or else in all. A group that doesn't exist
+    /// has none.
     pub(super) async fn read_offsets(
         self,
         client: &Client,
@@ -125,11 +134,11 @@ impl GroupKind {
         named: Option<&[TopicPartition]>,
         isolation: Isolation,
     ) -> Result<GroupOffsets, ClientError> {
-        let found = match self {
+        let result = match self {
             Self::Share => client.share_offsets(group, named).await,
             Self::Classic | Self::Modern => client.group_offsets(group, named, isolation).await,
         };
-        found.or_else(|error| match error.kind {
+        result.or_else(|error| match error.kind {
             ClientKind::Broker(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(GroupOffsets::default()),
             ClientKind::Unsupported | ClientKind::Broker(ErrorCode::UNSUPPORTED_VERSION)
                 if self == Self::Share =>

@@ -1,4 +1,5 @@
-//! Turns an answer of the source into batches that continue the mirror's log without a gap.
+//! Converts a fetch response of the source into batches that continue the mirror's log without a
+//! gap. A *filler*, which is a batch without records, stands in for missing offsets.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,68 +12,73 @@ use corelog_record::{EndMarker, batches, filler, stamp};
 use super::history::{first_header, lacks_records};
 use super::stop::Stop;
 
+/// The maximum number of offsets that one filler batch can cover.
 const FILLER_OFFSETS_MAX: u32 = 1 << 31;
-/// The fillers for so many offsets take 4 MB.
+/// The largest gap that one append may fill. Its fillers take 4 MB.
 const PLAN_OFFSETS_MAX: i64 = 1 << 47;
-/// A filler is a batch header without records.
+/// The size of a filler, which is a batch header without records.
 const FILLER_BYTES: usize = 61;
-/// A request needs at most so many bytes for itself and one partition, beside the batches.
+/// An upper bound on the size of a MirrorAppend request for one partition, without its batches.
 pub(crate) const PART_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// The settings by which the source removes a topic's tombstones.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Compaction {
-    /// `cleanup.policy` includes `compact` now. It may have done so earlier.
+pub struct Compaction/*>CompactionPolicy*/ {
+    /// Whether `cleanup.policy` includes `compact` now. If not, it may have done so earlier.
     pub is_enabled: bool,
     /// `delete.retention.ms`, if the source reports it.
     pub delete_retention: Option<Duration>,
 }
 
-/// Where the mirror of one partition stands.
+/// The state of one partition's mirror, from which the next append is planned.
 #[derive(Clone, Default, Debug)]
-pub struct Position {
+pub struct Position/*>MirrorPosition*/ {
     pub log_start: Offset,
-    /// Exclusive.
+    /// The mirror's log end offset (exclusive).
     pub end: Offset,
     /// The mirror's producers at `end`. They are needed only if the source's log starts beyond it.
     pub producers: Vec<PartitionProducer>,
     /// The time since the mirror last had all records of the source. `Duration::MAX` if it never had.
-    pub lag: Duration,
+    pub lag/*>time_since_caught_up*/: Duration,
     pub compaction: Compaction,
+    /// Whether the mirror follows the source's log start (`--follow-deletes`).
     pub follow_deletes: bool,
 }
 
-/// One append.
+/// The batches and the new log start of one append to a mirror.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Plan {
-    /// Each holds one batch or more. Those of the source share the answer's memory.
+pub struct Plan/*>AppendPlan*/ {
+    /// The buffers to append, each with one or more batches. Those from the source share the
+    /// response's memory.
     pub batches: Vec<Bytes>,
-    /// The log's end afterwards.
+    /// The log end offset after the append.
     pub end: Offset,
-    /// Where to trim the log.
+    /// The new log start offset, if the log is to be trimmed.
     pub log_start: Option<Offset>,
-    /// The source has deleted these offsets before they were mirrored.
+    /// The offsets that the source deleted before they were mirrored.
     pub skipped: Option<Range<Offset>>,
 }
 
-/// `fetched` answers a fetch at `at.end` or before, or else at the source's log start. Batches that the mirror has are
-/// passed over.
+/// Plans the append that continues the mirror with the fetched batches, and fills any gaps. Batches
+/// that the mirror already has are skipped.
+///
+/// `fetched` must come from a fetch at or before `position.end`, or at the source's log start.
 ///
 /// # Errors
-/// Why the partition must stop.
-pub fn plan(at: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
+/// The reason why the partition must stop.
+pub fn plan/*>plan_append*/(position: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
     let mut plan = Plan {
-        end: at.end,
+        end: position.end,
         ..Plan::default()
     };
-    // These bytes of the answer are contiguous batches that are not yet in the plan.
+    // These bytes of the response are contiguous batches that are not yet in the plan.
     let mut run = 0..0;
     for batch in batches(&fetched.batches) {
         let (header, bytes) =
             batch.map_err(|error| Stop::Unreadable(plan.end, error.to_string()))?;
-        let after = run.end + bytes.len();
-        if header.next_offset() <= at.end && plan.end == at.end {
-            run = after..after;
+        let batch_end = run.end + bytes.len();
+        if header.next_offset() <= position.end && plan.end == position.end {
+            run = batch_end..batch_end;
             continue;
         }
         if header.base_offset != plan.end {
@@ -80,51 +86,54 @@ pub fn plan(at: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
             run.start = run.end;
         }
         if header.base_offset >= plan.end {
-            plan.fill(at, fetched, header.base_offset)?;
+            plan.fill(position, fetched, header.base_offset)?;
         } else if header.is_filler() && header.next_offset() > plan.end {
             // The source is a mirror too, and has divided the gap in another way.
-            plan.fill(at, fetched, header.next_offset())?;
-            run.start = after;
+            plan.fill(position, fetched, header.next_offset())?;
+            run.start = batch_end;
         } else {
             return Err(Stop::Diverged(header.base_offset));
         }
         if lacks_records(&header) {
-            at.check_tombstones(fetched)?;
+            position.check_tombstones(fetched)?;
         }
-        (run.end, plan.end) = (after, header.next_offset());
+        run.end = batch_end;
+        plan.end = header.next_offset();
     }
     plan.push(fetched.batches.slice(run));
-    // A log with records may start inside a batch, so only that batch says where the gap ends.
+    // Fill up to the log start only if the source is empty. Otherwise its log may start inside a
+    // batch, and only that batch shows where the gap ends.
     if fetched.log_start == fetched.high_watermark {
-        plan.fill(at, fetched, fetched.log_start)?;
+        plan.fill(position, fetched, fetched.log_start)?;
     }
     let start = fetched.log_start.min(plan.end);
-    plan.log_start = ((at.follow_deletes || at.is_new()) && start > at.log_start).then_some(start);
+    plan.log_start = ((position.follow_deletes || position.is_new()) && start > position.log_start).then_some(start);
     Ok(plan)
 }
 
-/// As [`plan`], for an answer that a ready leader has given for this partition alone, during a promotion. If a
-/// compacted log then has no batch, the gap reaches to its end.
+/// Plans an append like [`plan`], but also fills a compacted log up to its high watermark if the
+/// response has no batch. A ready leader must have returned that for this partition alone. Only a
+/// switch appends the result.
 ///
 /// # Errors
-/// Why the partition must stop.
-pub fn plan_last_gap(at: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
-    let mut plan = plan(at, fetched)?;
-    if fetched.batches.is_empty() && at.compaction.is_enabled {
-        plan.fill(at, fetched, fetched.high_watermark)?;
+/// The reason why the partition must stop.
+pub fn plan_last_gap(position: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
+    let mut plan = plan(position, fetched)?;
+    if fetched.batches.is_empty() && position.compaction.is_enabled {
+        plan.fill(position, fetched, fetched.high_watermark)?;
     }
     Ok(plan)
 }
 
-/// Whether the source has deleted the batch that follows the mirror's `end`. A log that starts
-/// within that batch still delivers all of it.
+/// Returns whether the source has deleted the batch that follows the mirror's `end`. A log that
+/// starts within that batch still delivers all of it.
 pub(crate) fn is_overtaken(end: Offset, fetched: &RawFetched) -> bool {
     fetched.log_start > end
         && first_header(&fetched.batches)
             .is_none_or(|first| first.base_offset > end || first.is_filler())
 }
 
-/// Drops the last batches of an answer, so that those from `end` on fit into one request.
+/// Drops the last batches of a response, so that those from `end` on fit into one request.
 ///
 /// # Errors
 /// `BatchTooLarge` if the first of them doesn't fit.
@@ -138,6 +147,7 @@ pub(crate) fn cut_to_fit(
     for (header, batch) in batches(&fetched.batches).flatten() {
         if header.next_offset() > end {
             let is_first = request_bytes == PART_OVERHEAD_BYTES;
+            // Each batch may need a filler before it.
             request_bytes += FILLER_BYTES + batch.len();
             if request_bytes > request_bytes_max && is_first {
                 return Err(Stop::BatchTooLarge {
@@ -156,17 +166,20 @@ pub(crate) fn cut_to_fit(
 }
 
 impl Position {
+    /// Returns whether nothing has been mirrored yet.
     fn is_new(&self) -> bool {
         self.end == Offset(0)
     }
 
-    /// A missing tombstone or marker only harms records that the mirror has, and keeps.
+    /// Fails if the mirror was behind for longer than the source keeps tombstones. A missed
+    /// tombstone or marker harms only records that the mirror has and keeps, so an empty mirror
+    /// passes.
     fn check_tombstones(&self, fetched: &RawFetched) -> Result<(), Stop> {
         let is_trimmed = self.follow_deletes && fetched.log_start >= self.end;
         let is_late = self
             .compaction
             .delete_retention
-            .is_some_and(|kept| self.lag > kept);
+            .is_some_and(|retention| self.lag > retention);
         if is_late && self.log_start < self.end && !is_trimmed {
             Err(Stop::Tombstones(self.end))
         } else {
@@ -176,6 +189,7 @@ impl Position {
 }
 
 impl Plan {
+    /// Returns whether there is nothing to append or trim.
     pub fn is_empty(&self) -> bool {
         self.batches.is_empty() && self.log_start.is_none()
     }
@@ -186,30 +200,32 @@ impl Plan {
         }
     }
 
-    fn fill(&mut self, at: &Position, fetched: &RawFetched, upto: Offset) -> Result<(), Stop> {
-        if upto <= self.end {
+    /// Adds fillers up to `gap_end`. If retention has overtaken the mirror, it first aborts the
+    /// open transactions.
+    fn fill/*>fill_gap*/(&mut self, position: &Position, fetched: &RawFetched, gap_end: Offset) -> Result<(), Stop> {
+        if gap_end <= self.end {
             return Ok(());
         }
-        if upto.0 - at.end.0 > PLAN_OFFSETS_MAX {
+        if gap_end.0 - position.end.0 > PLAN_OFFSETS_MAX {
             return Err(Stop::Unreadable(
-                upto,
+                gap_end,
                 "the gap before it is too large".to_owned(),
             ));
         }
         // A gap above the log start shows compaction, even if the policy has changed since.
-        if at.compaction.is_enabled || upto > fetched.log_start {
-            at.check_tombstones(fetched)?;
+        if position.compaction.is_enabled || gap_end > fetched.log_start {
+            position.check_tombstones(fetched)?;
         }
-        if self.end == at.end && fetched.log_start > at.end && !at.is_new() {
-            self.skipped = Some(at.end..upto.min(fetched.log_start));
-            self.abort_open_transactions(at);
-            if self.end > upto {
-                return Err(Stop::OpenTransactions(at.end..self.end));
+        if self.end == position.end && fetched.log_start > position.end && !position.is_new() {
+            self.skipped = Some(position.end..gap_end.min(fetched.log_start));
+            self.abort_open_transactions(position);
+            if self.end > gap_end {
+                return Err(Stop::OpenTransactions(position.end..self.end));
             }
         }
         let mut fillers = BytesMut::new();
-        while self.end < upto {
-            let count = u32::try_from(upto.0 - self.end.0)
+        while self.end < gap_end {
+            let count = u32::try_from(gap_end.0 - self.end.0)
                 .unwrap_or(u32::MAX)
                 .min(FILLER_OFFSETS_MAX);
             fillers.extend_from_slice(&filler(self.end, count));
@@ -219,9 +235,9 @@ impl Plan {
         Ok(())
     }
 
-    /// Their own markers may have been in the gap.
-    fn abort_open_transactions(&mut self, at: &Position) {
-        for open in at.producers.iter().filter(|of| of.open_from.is_some()) {
+    /// Adds an abort marker for each open transaction, whose own marker may have been in the gap.
+    fn abort_open_transactions(&mut self, position: &Position) {
+        for open in position.producers.iter().filter(|producer| producer.open_from.is_some()) {
             let marker = EndMarker {
                 committed: false,
                 coordinator_epoch: open.coordinator_epoch.max(0),

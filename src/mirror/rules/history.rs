@@ -1,58 +1,61 @@
-//! Whether the source still has the history that was mirrored.
+//! Checks that the source still has the history that was mirrored.
 
 use corelog_base::{MirrorCause, MirrorStanding, Offset};
 use corelog_record::BatchHeader;
 
 use super::stop::Stop;
 
-/// The offset to fetch from both sides. None if the log has no batch that was mirrored in this role: after a failback,
-/// earlier records have equal offsets but other bytes.
-pub fn compared_offset(standing: &MirrorStanding) -> Option<Offset> {
-    (standing.end > standing.role_offset.max(standing.log_start)).then(|| standing.end.plus(-1))
+/// Returns the mirror's last offset, at which the batches of both clusters are compared. Returns
+/// `None` if no batch was mirrored in the current role: after a failback, earlier records have
+/// equal offsets but different bytes.
+pub fn compared_offset/*>last_mirrored_offset*/(status: &MirrorStanding) -> Option<Offset> {
+    (status.end > status.role_offset.max(status.log_start)).then(|| status.end.plus(-1))
 }
 
-/// The stop in the leader's last report, if a new process might not find it again. The source may
-/// have deleted the batch that differed, or have a longer `delete.retention.ms` by now.
-pub fn reported_stop(standing: &MirrorStanding) -> Option<Stop> {
-    let (report, _) = standing.report.as_ref()?;
+/// Returns the stop in the leader's last report, if a new process might not detect it again. The
+/// source may have deleted the batch that differed, or have a longer `delete.retention.ms` by now.
+pub fn reported_stop(status: &MirrorStanding) -> Option<Stop> {
+    let (report, _) = status.report.as_ref()?;
     if report.cause == MirrorCause::Tombstones {
-        return Some(Stop::Tombstones(standing.end));
+        return Some(Stop::Tombstones(status.end));
     }
-    let stop = Stop::Diverged(compared_offset(standing)?);
+    let stop = Stop::Diverged(compared_offset(status)?);
     // Processes and brokers of version 0.3.0 pass on no cause.
     let has_same_text = report.message.split('.').next() == Some(&stop.to_string());
     (report.cause == MirrorCause::Diverged || has_same_text).then_some(stop)
 }
 
+/// Parses the header of the first batch, if there is a valid one.
 pub fn first_header(batches: &[u8]) -> Option<BatchHeader> {
     BatchHeader::parse(batches).ok()
 }
 
-/// Compares the mirror's last batch with the first that the source gives for [`compared_offset`].
+/// Compares the mirror's last batch with the first one that the source returns for
+/// [`compared_offset`]. A batch that compaction has rewritten or removed passes.
 ///
 /// # Errors
-/// `Diverged`.
-pub fn compare(ours: &BatchHeader, theirs: &BatchHeader) -> Result<(), Stop> {
-    let is_gone = theirs.base_offset >= ours.next_offset() || theirs.is_filler();
-    let identity = |of: &BatchHeader| {
+/// `Diverged` if the source has a different batch.
+pub fn compare/*>check_same_batch*/(mirrored: &BatchHeader, original: &BatchHeader) -> Result<(), Stop> {
+    let is_gone = original.base_offset >= mirrored.next_offset() || original.is_filler();
+    let identity = |header: &BatchHeader| {
         (
-            of.base_offset,
-            of.last_offset_delta,
-            of.producer_id,
-            of.producer_epoch,
-            of.base_sequence,
+            header.base_offset,
+            header.last_offset_delta,
+            header.producer_id,
+            header.producer_epoch,
+            header.base_sequence,
         )
     };
-    let is_rewritten = |of: &BatchHeader| lacks_records(of) || of.delete_horizon().is_some();
-    let has_same_bytes = ours.crc == theirs.crc || is_rewritten(ours) || is_rewritten(theirs);
-    if is_gone || (identity(ours) == identity(theirs) && has_same_bytes) {
+    let is_rewritten = |header: &BatchHeader| lacks_records(header) || header.delete_horizon().is_some();
+    let has_same_bytes = mirrored.crc == original.crc || is_rewritten(mirrored) || is_rewritten(original);
+    if is_gone || (identity(mirrored) == identity(original) && has_same_bytes) {
         Ok(())
     } else {
-        Err(Stop::Diverged(ours.last_offset()))
+        Err(Stop::Diverged(mirrored.last_offset()))
     }
 }
 
-/// Compaction has taken records out of the batch.
+/// Returns whether the batch has fewer records than offsets, as after compaction.
 pub(super) fn lacks_records(header: &BatchHeader) -> bool {
     header.record_count <= header.last_offset_delta
 }

@@ -1,4 +1,5 @@
-//! What the mirror makes of the source's answers. There is no I/O and no clock here, so the simulator uses the same rules.
+//! The mirror's decisions about fetched batches and topic settings. They use no I/O and no clock,
+//! so the simulator applies the same rules.
 
 mod gaps;
 mod history;

@@ -1,3 +1,5 @@
+//! Tests the planning of appends, and the comparison of batches and settings.
+
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -16,16 +18,16 @@ fn batch(base: i64, count: usize) -> BytesMut {
     builder.finish()
 }
 
-fn answer(log: std::ops::Range<i64>, all: &[BytesMut]) -> RawFetched {
+fn answer/*>response*/(log: std::ops::Range<i64>, contents: &[BytesMut]) -> RawFetched {
     RawFetched {
-        batches: all.concat().into(),
+        batches: contents.concat().into(),
         log_start: Offset(log.start),
         high_watermark: Offset(log.end),
         ..RawFetched::default()
     }
 }
 
-fn at(end: i64) -> Position {
+fn at/*>mirror_ending_at*/(end: i64) -> Position {
     Position {
         end: Offset(end),
         ..Position::default()
@@ -43,12 +45,13 @@ fn compacted(end: i64, lag_seconds: u64) -> Position {
     }
 }
 
-/// `expected` has a letter per batch (records, filler, marker), with its count of offsets.
+/// Plans an append, and checks its batches. `expected` has a letter per batch (records, filler,
+/// marker), with its count of offsets.
 #[track_caller]
-fn check(at: &Position, fetched: &RawFetched, expected: &str) -> Plan {
-    let plan = plan(at, fetched).unwrap();
-    let mut found = Vec::new();
-    let mut end = at.end;
+fn check(position: &Position, fetched: &RawFetched, expected: &str) -> Plan {
+    let plan = plan(position, fetched).unwrap();
+    let mut summary = Vec::new();
+    let mut end = position.end;
     for batch in plan.batches.iter().flat_map(|bytes| batches(bytes)) {
         let header = verify(batch.unwrap().1).unwrap();
         assert_eq!(header.base_offset, end);
@@ -57,10 +60,10 @@ fn check(at: &Position, fetched: &RawFetched, expected: &str) -> Plan {
             (_, true) => 'm',
             _ => 'r',
         };
-        found.push(format!("{letter}{}", header.next_offset().0 - end.0));
+        summary.push(format!("{letter}{}", header.next_offset().0 - end.0));
         end = header.next_offset();
     }
-    assert_eq!((found.join(" ").as_str(), plan.end), (expected, end));
+    assert_eq!((summary.join(" ").as_str(), plan.end), (expected, end));
     plan
 }
 
@@ -101,7 +104,7 @@ fn a_late_start_is_trimmed_and_is_no_loss() {
 }
 
 #[test]
-fn a_later_start_deletes_only_if_that_was_asked_for() {
+fn a_later_start_deletes_only_if_that_was_asked_for/*>a_later_start_deletes_only_if_that_was_requested*/() {
     assert!(check(&at(9), &answer(5..9, &[]), "").is_empty());
     let following = Position {
         follow_deletes: true,
@@ -149,14 +152,14 @@ fn a_purge_within_the_next_batch_has_not_overtaken_the_mirror() {
 
 #[test]
 fn a_request_takes_the_new_batches_that_fit() {
-    let whole = answer(
+    let complete = answer(
         0..2002,
         &[batch(0, 1000), batch(1000, 2), batch(1002, 1000)],
     );
-    let mut fetched = whole.clone();
+    let mut fetched = complete.clone();
     cut_to_fit(&mut fetched, Offset(1000), 2000).unwrap();
     check(&at(1000), &fetched, "r2");
-    let stop = cut_to_fit(&mut whole.clone(), Offset(1002), 2000).unwrap_err();
+    let stop = cut_to_fit(&mut complete.clone(), Offset(1002), 2000).unwrap_err();
     assert!(
         stop.to_string().contains("the batch at offset 1002"),
         "{stop}"
@@ -188,19 +191,19 @@ fn a_gap_in_a_topic_that_is_no_longer_compacted_stops_unless_retention_made_it()
 
 #[test]
 fn only_a_compacted_log_ends_in_a_gap() {
-    let end = |at| plan_last_gap(&at, &answer(0..9, &[])).unwrap().end;
+    let end = |position| plan_last_gap(&position, &answer(0..9, &[])).unwrap().end;
     assert_eq!((end(compacted(2, 0)), end(at(2))), (Offset(9), Offset(2)));
 }
 
 #[test]
-fn another_history_is_told_from_compaction() {
-    let ours = first_header(&batch(4, 3)).unwrap();
-    let crc = !ours.crc;
-    for (theirs, is_same) in [
+fn another_history_is_told_from_compaction/*>another_history_is_distinguished_from_compaction*/() {
+    let mirrored = first_header(&batch(4, 3)).unwrap();
+    let crc = !mirrored.crc;
+    for (original, is_same) in [
         (
             BatchHeader {
                 leader_epoch: LeaderEpoch(1),
-                ..ours
+                ..mirrored
             },
             true,
         ),
@@ -208,23 +211,23 @@ fn another_history_is_told_from_compaction() {
             BatchHeader {
                 crc,
                 record_count: 1,
-                ..ours
+                ..mirrored
             },
             true,
         ),
         (first_header(&batch(7, 1)).unwrap(), true),
-        (BatchHeader { crc, ..ours }, false),
+        (BatchHeader { crc, ..mirrored }, false),
         (
             BatchHeader {
                 producer_id: ProducerId(1),
                 record_count: 1,
-                ..ours
+                ..mirrored
             },
             false,
         ),
         (first_header(&batch(5, 3)).unwrap(), false),
     ] {
-        assert_eq!(compare(&ours, &theirs).is_ok(), is_same, "{theirs:?}");
+        assert_eq!(compare(&mirrored, &original).is_ok(), is_same, "{original:?}");
     }
     assert_eq!(
         plan(&at(7), &answer(0..8, &[batch(5, 3)])),
@@ -246,7 +249,7 @@ fn records_of_an_earlier_role_are_not_compared() {
 
 #[test]
 fn a_setting_that_keeps_less_is_withheld() {
-    for (key, theirs, ours, set, is_withheld) in [
+    for (key, source, mirror, set, is_withheld) in [
         ("retention.ms", "-1", "5", Some("-1"), false),
         ("retention.ms", "5", "-1", None, true),
         ("min.compaction.lag.ms", "0", "5", None, true),
@@ -262,18 +265,18 @@ fn a_setting_that_keeps_less_is_withheld() {
         ),
         ("min.insync.replicas", "2", "1", None, false),
     ] {
-        let of = |value: &str| effective([(key.to_owned(), value.to_owned())].into());
-        let found = changes(&of(theirs), &of(ours), false);
+        let settings = |value: &str| effective([(key.to_owned(), value.to_owned())].into());
+        let planned = changes(&settings(source), &settings(mirror), false);
         assert_eq!(
             (
-                found.set.get(key).map(String::as_str),
-                !found.withheld.is_empty()
+                planned.set.get(key).map(String::as_str),
+                !planned.withheld.is_empty()
             ),
             (set, is_withheld),
-            "{key}={theirs}"
+            "{key}={source}"
         );
         if is_withheld {
-            assert_eq!(changes(&of(theirs), &of(ours), true).set, of(theirs));
+            assert_eq!(changes(&settings(source), &settings(mirror), true).set, settings(source));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Which settings a mirrored topic takes from its source.
+//! Decides which settings a mirrored topic takes from its source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,21 +7,25 @@ use corelog_base::{SourceSetting, SourceSettings};
 
 use super::gaps::Compaction;
 
-pub(crate) type Settings = BTreeMap<String, String>;
+/// The values of a topic's settings, by key.
+pub(crate) type Settings/*>SettingValues*/ = BTreeMap<String, String>;
 
-const POLICY: &str = "cleanup.policy";
-const RATIO: &str = "min.cleanable.dirty.ratio";
-const AFTER: &str = "message.timestamp.after.max.ms";
-const BEFORE: &str = "message.timestamp.before.max.ms";
-/// Before Kafka 3.6, this one stood for both.
-const DIFFERENCE: &str = "message.timestamp.difference.max.ms";
-/// Before Kafka 4.0, segments could be smaller.
+const POLICY/*>CLEANUP_POLICY*/: &str = "cleanup.policy";
+const RATIO/*>DIRTY_RATIO*/: &str = "min.cleanable.dirty.ratio";
+const AFTER/*>TIMESTAMP_AFTER*/: &str = "message.timestamp.after.max.ms";
+const BEFORE/*>TIMESTAMP_BEFORE*/: &str = "message.timestamp.before.max.ms";
+/// The setting that limited timestamps in both directions before Kafka 3.6.
+const DIFFERENCE/*>TIMESTAMP_DIFFERENCE*/: &str = "message.timestamp.difference.max.ms";
+/// The smallest `segment.bytes` that a mirror gets. Before Kafka 4.0, segments could be smaller.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+/// The largest value of a Kafka setting of type `int`.
 const INT_MAX: u64 = i32::MAX as u64;
+/// The largest value of a Kafka setting of type `long`.
 const LONG_MAX: u64 = i64::MAX as u64;
 
-/// The settings that change what a client reads, or which of its writes a broker takes.
-pub(crate) const SETTINGS: &[&str] = &[
+/// The settings that mirrors follow: those that change what a client reads, or which of its writes
+/// a broker accepts.
+pub(crate) const SETTINGS/*>MIRRORED_SETTINGS*/: &[&str] = &[
     POLICY,
     "retention.ms",
     "retention.bytes",
@@ -41,8 +45,8 @@ pub(crate) const SETTINGS: &[&str] = &[
     DIFFERENCE,
 ];
 
-/// The policy of a mirror whose source changed its own, and the defaults of the settings that
-/// version 0.3.0 didn't follow.
+/// The values that version 0.3.0 may have left on a mirror: the empty policy after the source
+/// changed its own, and the defaults of the settings that it didn't follow.
 const LEFT_BY_0_3: [(&str, &str); 4] = [
     (POLICY, ""),
     ("compression.type", "producer"),
@@ -50,54 +54,59 @@ const LEFT_BY_0_3: [(&str, &str); 4] = [
     ("max.decompressed.message.bytes", "104857600"),
 ];
 
-/// What a standby changes to follow its primary, and what it stores of the primary's settings.
+/// The changes by which a standby follows its primary's settings, and what it stores about them.
 #[derive(Default, Debug)]
-pub(crate) struct Alignment {
+pub(crate) struct Alignment/*>SettingsAlignment*/ {
+    /// The values to set on the standby.
     pub(crate) set: Settings,
-    /// The primary's settings that keep less and are not followed, as `KEY=VALUE`.
+    /// The primary's settings that retain less data and are not followed, as `KEY=VALUE`.
     pub(crate) withheld: Vec<String>,
+    /// The primary's values to store: its retention, and each setting that will still differ.
     pub(crate) source_settings: SourceSettings,
+    /// Whether the change also replaces a retention that an operator has set on the standby.
     pub(crate) replaces_overrides: bool,
 }
 
-/// The part of an [`Alignment`] that follows from the two present values alone.
+/// The part of an [`Alignment`] that follows from the current values of both topics alone.
 #[derive(Default, PartialEq, Eq, Debug)]
-pub(super) struct Changes {
+pub(super) struct Changes/*>SettingChanges*/ {
+    /// The values to set on the mirror.
     pub(super) set: Settings,
+    /// The source's settings that retain less data and are not followed, as `KEY=VALUE`.
     pub(super) withheld: Vec<String>,
 }
 
 impl Alignment {
-    /// The alignment of a running mirror. It keeps a retention that its operator has set.
-    pub(crate) fn of_mirror(
+    /// Returns the alignment of a running mirror. It keeps a retention that an operator has set.
+    pub(crate) fn of_mirror/*>for_mirror*/(
         source: &Settings,
         mirror: &Settings,
         stored: &SourceSettings,
         follow_deletes: bool,
     ) -> Self {
-        let is_overridden = |key: &str| stored.get(key).is_some_and(|one| one.is_overridden);
+        let is_overridden = |key: &str| stored.get(key).is_some_and(|entry| entry.is_overridden);
         let mut followed = source.clone();
         followed.retain(|key, _| !is_overridden(key));
-        let mut wanted = mirror.clone();
+        let mut desired = mirror.clone();
         // A change from `delete` to `compact` leaves the mirror with neither. It may delete again
         // if the source goes back to `delete`.
-        if let (Some(theirs), Some(ours), Some(stored)) = (
+        if let (Some(source_policy), Some(mirror_policy), Some(stored)) = (
             source.get(POLICY),
-            wanted.get_mut(POLICY),
+            desired.get_mut(POLICY),
             stored.get(POLICY),
-        ) && !is_same(POLICY, theirs, ours)
+        ) && !is_same(POLICY, source_policy, mirror_policy)
         {
-            ours.clone_from(&stored.last_followed);
+            mirror_policy.clone_from(&stored.last_followed);
         }
-        let Changes { set, withheld } = changes(&followed, &wanted, follow_deletes);
-        wanted.extend(set);
+        let Changes { set, withheld } = changes(&followed, &desired, follow_deletes);
+        desired.extend(set);
         let mut source_settings = SourceSettings::new();
         for (key, value) in source.iter().filter(|(key, _)| mirror.contains_key(*key)) {
-            let differs = !is_same(key, value, &wanted[key]);
+            let differs = !is_same(key, value, &desired[key]);
             if differs || SourceSetting::RETENTION_KEYS.contains(&key.as_str()) {
                 let earlier = stored
                     .get(key)
-                    .map_or(&mirror[key], |one| &one.last_followed);
+                    .map_or(&mirror[key], |entry| &entry.last_followed);
                 let setting = SourceSetting {
                     value: value.clone(),
                     last_followed: if differs { earlier } else { value }.clone(),
@@ -106,16 +115,16 @@ impl Alignment {
                 source_settings.insert(key.clone(), setting);
             }
         }
-        wanted.retain(|key, value| !is_same(key, value, &mirror[key]));
+        desired.retain(|key, value| !is_same(key, value, &mirror[key]));
         Self {
-            set: wanted,
+            set: desired,
             withheld,
             source_settings,
             replaces_overrides: false,
         }
     }
 
-    /// The alignment of a planned switch, after which the standby has the primary's values.
+    /// Returns the alignment of a planned switch, after which the standby has the primary's values.
     pub(crate) fn exact(primary: &Settings, standby: &Settings) -> Self {
         Self {
             replaces_overrides: true,
@@ -123,18 +132,19 @@ impl Alignment {
         }
     }
 
-    /// Whether these are its source settings, in whatever spelling.
+    /// Returns whether `stored` already equals `source_settings`, apart from spelling.
     pub(crate) fn is_stored_as(&self, stored: &SourceSettings) -> bool {
         self.source_settings.keys().eq(stored.keys())
-            && self.source_settings.iter().all(|(key, ours)| {
-                is_same(key, &ours.value, &stored[key].value)
-                    && ours.is_overridden == stored[key].is_overridden
+            && self.source_settings.iter().all(|(key, setting)| {
+                is_same(key, &setting.value, &stored[key].value)
+                    && setting.is_overridden == stored[key].is_overridden
             })
     }
 }
 
-/// The source's values, as corelog takes them.
-pub(crate) fn effective(mut source: Settings) -> Settings {
+/// Keeps only the mirrored settings, and converts the values of Redpanda and older Kafka versions
+/// to those that corelog accepts.
+pub(crate) fn effective/*>normalize_settings*/(mut source: Settings) -> Settings {
     source.retain(|key, _| SETTINGS.contains(&key.as_str()));
     if let Some(both) = source.remove(DIFFERENCE) {
         for key in [AFTER, BEFORE] {
@@ -160,19 +170,19 @@ pub(crate) fn effective(mut source: Settings) -> Settings {
     source
 }
 
-/// Reads how the topic's tombstones are removed.
-pub(crate) fn compaction(source: &Settings) -> Compaction {
-    let kept_ms = source.get("delete.retention.ms").map(|value| bound(value));
+/// Extracts the settings that determine how the topic's tombstones are removed.
+pub(crate) fn compaction/*>compaction_policy*/(source: &Settings) -> Compaction {
+    let retention_ms = source.get("delete.retention.ms").map(|value| bound(value));
     Compaction {
         is_enabled: source
             .get(POLICY)
             .is_some_and(|policy| words(policy).contains("compact")),
-        delete_retention: kept_ms.map(Duration::from_millis),
+        delete_retention: retention_ms.map(Duration::from_millis),
     }
 }
 
-/// The values of a topic that differ from its source's only because it is, or was, a standby.
-/// If nothing is stored, they are the values that version 0.3.0 may have left.
+/// Returns the values of a topic that differ from its source's only because it is, or was, a
+/// standby. If nothing is stored, these are the values that version 0.3.0 may have left.
 pub(crate) fn safeguards(values: &Settings, stored: &SourceSettings) -> Settings {
     let mut kept = values.clone();
     kept.retain(|key, value| match stored.get(key) {
@@ -182,8 +192,8 @@ pub(crate) fn safeguards(values: &Settings, stored: &SourceSettings) -> Settings
     kept
 }
 
-/// The primary's values with which a standby keeps more records, or takes more, than it does now.
-pub(crate) fn widened(primary: &Settings, standby: &Settings) -> Settings {
+/// Returns the primary's values with which a standby would retain or accept more records than now.
+pub(crate) fn widened/*>raised_limits*/(primary: &Settings, standby: &Settings) -> Settings {
     let mut set = changes(primary, standby, true).set;
     set.retain(|key, value| match key.as_str() {
         "max.message.bytes" | AFTER | BEFORE => bound(value) > bound(&standby[key]),
@@ -192,54 +202,59 @@ pub(crate) fn widened(primary: &Settings, standby: &Settings) -> Settings {
     set
 }
 
-/// Whether `value` may delete a record that `other` keeps.
+/// Returns whether `value` may delete a record that `other` keeps.
 pub(crate) fn keeps_less(key: &str, value: &str, other: &str) -> bool {
     !is_same(key, &keeping_both(key, value, other), value)
 }
 
-pub(super) fn changes(source: &Settings, mirror: &Settings, follow_deletes: bool) -> Changes {
+/// Returns the changes that give a mirror its source's values. Without `follow_deletes`, values
+/// that retain less data are withheld.
+pub(super) fn changes/*>plan_changes*/(source: &Settings, mirror: &Settings, follow_deletes: bool) -> Changes {
     let mut changes = Changes::default();
-    for (key, theirs) in source {
-        let Some(ours) = mirror.get(key) else {
+    for (key, source_value) in source {
+        let Some(mirror_value) = mirror.get(key) else {
             continue;
         };
-        let mut wanted = theirs.clone();
-        if !follow_deletes && keeps_less(key, theirs, ours) {
-            wanted = keeping_both(key, theirs, ours);
-            changes.withheld.push(format!("{key}={theirs}"));
+        let mut desired = source_value.clone();
+        if !follow_deletes && keeps_less(key, source_value, mirror_value) {
+            desired = keeping_both(key, source_value, mirror_value);
+            changes.withheld.push(format!("{key}={source_value}"));
         }
-        if !is_same(key, &wanted, ours) {
-            changes.set.insert(key.clone(), wanted);
+        if !is_same(key, &desired, mirror_value) {
+            changes.set.insert(key.clone(), desired);
         }
     }
     changes
 }
 
-fn is_same(key: &str, one: &str, other: &str) -> bool {
+/// Returns whether two values of a setting are equal, apart from spelling.
+fn is_same/*>is_same_value*/(key: &str, value: &str, other: &str) -> bool {
     match key {
-        POLICY => words(one) == words(other),
+        POLICY => words(value) == words(other),
         // Kafka writes 0.0 where corelog writes 0.
-        RATIO => one.parse::<f64>() == other.parse(),
-        _ => one.eq_ignore_ascii_case(other),
+        RATIO => value.parse::<f64>() == other.parse(),
+        _ => value.eq_ignore_ascii_case(other),
     }
 }
 
-/// The value that keeps every record that either value keeps.
-fn keeping_both(key: &str, theirs: &str, ours: &str) -> String {
+/// Returns the value that keeps every record that either value keeps. For a setting that deletes
+/// nothing, that is `value`.
+fn keeping_both/*>most_retaining_value*/(key: &str, value: &str, other: &str) -> String {
     let is_bound = key.contains("retention.") || key.contains("compaction.lag.");
     match key {
-        POLICY => Vec::from_iter(&words(theirs) & &words(ours)).join(","),
-        _ if is_bound && bound(theirs) < bound(ours) => ours.to_owned(),
-        _ => theirs.to_owned(),
+        POLICY => Vec::from_iter(&words(value) & &words(other)).join(","),
+        _ if is_bound && bound(value) < bound(other) => other.to_owned(),
+        _ => value.to_owned(),
     }
 }
 
-/// A negative value is no bound.
-fn bound(value: &str) -> u64 {
+/// Parses a numeric limit. A negative or malformed value means unlimited, which is `u64::MAX`.
+fn bound/*>parse_limit*/(value: &str) -> u64 {
     value.parse().unwrap_or(u64::MAX)
 }
 
-fn words(list: &str) -> BTreeSet<&str> {
+/// Splits a comma-separated value into its items.
+fn words/*>parse_list*/(list: &str) -> BTreeSet<&str> {
     list.split(',')
         .map(str::trim)
         .filter(|word| !word.is_empty())

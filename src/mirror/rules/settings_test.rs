@@ -1,10 +1,12 @@
+//! Tests which settings a mirror follows, withholds and stores.
+
 use super::*;
 
-fn one(key: &str, value: &str) -> Settings {
+fn one/*>single_setting*/(key: &str, value: &str) -> Settings {
     effective([(key.to_owned(), value.to_owned())].into())
 }
 
-/// The mirror's value after each of the source's values. Both start with the first.
+/// Returns the mirror's value after each of the source's values. Both start with the first.
 fn followed(key: &str, values: &[&str]) -> Vec<String> {
     let mut mirror = one(key, values[0]);
     let mut stored = SourceSettings::new();

@@ -1,33 +1,38 @@
-//! Why a partition stops. It keeps its records in every case.
+//! The reasons why a partition's mirroring stops. The mirror keeps its records in every case.
 
 use std::fmt;
 use std::ops::Range;
 
 use corelog_base::{MirrorCause, Offset};
 
-/// The reason for a stop. Its text has no remedy, because that depends on the reader's cluster.
+/// The reason why a partition's mirroring has stopped. Its text has no remedy, because that depends
+/// on the cluster that shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Stop {
-    /// The source's log ends before this end of the mirror.
+pub enum Stop/*>StopReason*/ {
+    /// The source's log ends before this offset, which is the mirror's log end.
     Truncated(Offset),
-    /// The source has another batch at this offset.
+    /// The source has a different batch at this offset.
     Diverged(Offset),
     /// Compaction may have removed tombstones or markers from this offset on.
     Tombstones(Offset),
     /// The markers that abort the open transactions need these offsets, and the gap is smaller.
     OpenTransactions(Range<Offset>),
+    /// The source's data at this offset cannot be mirrored, for the given reason.
     Unreadable(Offset, String),
     /// The mirror's leader accepts no request with the batch at this offset.
     BatchTooLarge {
         offset: Offset,
+        /// The size of the request that the batch needs.
         request_bytes: usize,
     },
+    /// The source's topic was deleted.
     Deleted,
+    /// The source's topic was deleted and created again, with another id.
     Recreated,
 }
 
 impl Stop {
-    /// The cause for reports, from which their readers derive the remedy.
+    /// Returns the cause for reports, from which their readers derive the remedy.
     pub fn cause(&self) -> MirrorCause {
         match self {
             Self::Truncated(_) => MirrorCause::Truncated,
@@ -41,8 +46,8 @@ impl Stop {
         }
     }
 
-    /// Whether the stop outlasts its evidence, which retention at the source may remove. The other
-    /// stops end with their cause.
+    /// Returns whether the stop outlasts its evidence, which retention at the source may remove.
+    /// The other stops end with their cause.
     pub(crate) fn is_final(&self) -> bool {
         matches!(
             self,
@@ -50,26 +55,27 @@ impl Stop {
         )
     }
 
-    /// Says what has happened. `sender` is the word for the cluster that the records come from.
+    /// Describes the stop for operators. `sender` is the name of the cluster that the records come
+    /// from.
     pub(crate) fn describe(&self, sender: &str) -> String {
         match self {
             Self::Truncated(end) => {
                 format!("the {sender} has truncated its log below offset {end}")
             }
-            Self::Diverged(at) => format!(
-                "the {sender} has truncated its log, and now has other records at offset {at}"
+            Self::Diverged(offset) => format!(
+                "the {sender} has truncated its log, and now has other records at offset {offset}"
             ),
-            Self::Tombstones(at) => format!(
+            Self::Tombstones(offset) => format!(
                 "the mirror was not seen up to date within delete.retention.ms, so the {sender} \
-                 may have removed tombstones or markers from offset {at} on"
+                 may have removed tombstones or markers from offset {offset} on"
             ),
             Self::OpenTransactions(Range { start, end }) => format!(
                 "the {sender} has deleted records at offset {start}, and the gap is too small to \
                  abort the open transactions. The mirror goes on once the {sender} has deleted \
                  all batches that start before offset {end}"
             ),
-            Self::Unreadable(at, why) => {
-                format!("the {sender}'s offset {at} cannot be mirrored: {why}")
+            Self::Unreadable(offset, reason) => {
+                format!("the {sender}'s offset {offset} cannot be mirrored: {reason}")
             }
             Self::BatchTooLarge {
                 offset,
