@@ -68,8 +68,8 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
     }
     let mut tasks = JoinSet::new();
     let mut jobs = Vec::new();
-    for (direction, clusters) in directions {
-        let engine = Engine::new(clusters, holder, options.rate, options.follow_deletes);
+    for (direction, [sender, receiver]) in directions {
+        let engine = Engine::new(sender, receiver, holder, options.rate, options.follow_deletes);
         let topics = Topics::new(engine, direction, options.replicas);
         jobs.push(Jobs::new(&topics));
         tasks.spawn(topics.follow());
