@@ -1,4 +1,4 @@
-//! The seam between a coordinator and who hosts it.
+//! The interface between a coordinator and its *host*, the broker that runs it.
 
 use std::time::Duration;
 
@@ -9,185 +9,198 @@ use crate::api::mirror::TopicRole;
 use crate::api::{groups, shares, transactions};
 use crate::{Bookmark, Producer, ProgressPage, Result, Settings};
 
-/// State of one partition of an internal topic.
+/// The state machine of one partition of an internal topic.
 ///
 /// Its host calls `replay` and `replay_marker` for what the partition holds, in log order, then
 /// `loaded`, then `step`. Every call comes from the core that leads the partition.
 pub trait Coordinator {
-    /// A committed record, before `loaded`.
+    /// Applies a committed record while the coordinator loads.
     ///
     /// # Errors
-    /// What of the record cannot be read; the host reports it and goes on with the next one.
+    /// If the record cannot be decoded. The host reports the error, and continues with the next
+    /// record.
     fn replay(
         &mut self,
-        at: &At<'_>,
+        cx: &At<'_>,
         record: &Replayed<'_>,
     ) -> std::result::Result<(), corelog_wire::Error>;
 
-    /// The end of a transaction whose records were given to `replay`.
+    /// Applies the commit or abort marker of a transaction whose records were replayed.
     fn replay_marker(&mut self, marker: &Marker);
 
-    /// All has been replayed: requests follow. Nothing is appended yet: there may be no room, and who
-    /// fails to append is loaded anew.
-    fn loaded(&mut self, at: &At<'_>, out: &mut Vec<Effect>);
+    /// Finishes loading, after which requests follow.
+    ///
+    /// This must not append: the disk may be full, and a coordinator whose append fails is loaded
+    /// again.
+    fn loaded(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>);
 
-    fn step(&mut self, at: &At<'_>, event: Event, out: &mut Vec<Effect>);
+    /// Handles one event, and adds the work that the host must do to `effects`.
+    fn step(&mut self, cx: &At<'_>, event: Event, effects: &mut Vec<Effect>);
 
-    /// Leaves records of all that it knows, and nothing else: whoever replays them knows the same. When a
-    /// group became empty is the time of its record.
-    fn retell(&mut self, at: &At<'_>, out: &mut Vec<Effect>);
+    /// Emits records whose replay restores the whole state, and no other effects. After that
+    /// replay, a group counts as empty since the time of its record.
+    fn retell/*>snapshot*/(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>);
 
-    /// When the next `Tick` is due, if ever. After a late one, everybody who may have spoken in vain
-    /// has time to speak again before something is decided for want of a word.
+    /// Returns when the next `Tick` is due, if any is.
+    ///
+    /// After a late tick, timeouts start again, because clients may have been unable to reach the
+    /// coordinator.
     fn deadline(&self) -> Option<Monotonic>;
 
-    /// How far its groups have read, if it has any.
+    /// Returns one page of the groups' positions in their partitions, for computing lag.
     fn progress(&self, _from: &Bookmark, _topics: &dyn Topics) -> ProgressPage {
         ProgressPage::default()
     }
 }
 
-/// When a step is taken, and what it may look at.
-pub struct At<'a> {
+/// The clocks, the topic metadata and the settings that one step of a coordinator may read.
+pub struct At/*>CoordinatorEnv*/<'a> {
     pub now: Monotonic,
-    /// What records are stamped with.
+    /// The wall-clock time with which records are stamped.
     pub wall: TimestampMs,
-    /// What stamps are compared with to see how old something is. At most `wall`: it does not jump
-    /// ahead with that, so that nothing times out early.
+    /// The time with which timestamps are compared to find their age. It is at most `wall` and does
+    /// not jump ahead with it, so that nothing times out early.
     pub steady: TimestampMs,
-    /// What offsets and transactional ids expire by: the time of the node's last permit to delete. It stands still while
-    /// `settings` may be old.
-    pub permitted: TimestampMs,
+    /// The time by which offsets and transactional ids expire: that of the node's last permit to
+    /// delete. It does not advance while `settings` may be outdated.
+    pub permitted/*>deletion_time*/: TimestampMs,
     pub topics: &'a dyn Topics,
     pub settings: &'a Settings,
 }
 
-/// A tick that is later than this found the broker standing still, or a disk without room.
-const LATE: Duration = Duration::from_secs(1);
+/// The delay beyond which a tick shows that the broker was stalled, or that the disk was full.
+const LATE/*>LATE_TICK_THRESHOLD*/: Duration = Duration::from_secs(1);
 
 impl At<'_> {
-    /// Whether what was due then could not be looked at in time. Nobody could be heard meanwhile.
+    /// Returns whether a deadline is handled so late that clients may have been unable to reach the
+    /// coordinator meanwhile.
     pub(crate) fn is_late(&self, due: Monotonic) -> bool {
         self.now.since(due) > LATE
     }
 }
 
-/// What the cluster's metadata say: the topics that there are, internal ones too, and what groups obey.
-pub trait Topics {
-    /// Its id, and how many partitions it has.
-    fn named(&self, name: &str) -> Option<(TopicId, u32)>;
-    /// Its name, and how many partitions it has.
-    fn with_id(&self, id: TopicId) -> Option<(&str, u32)>;
-    /// Every topic, by name.
-    fn each(&self, take: &mut dyn FnMut(&str, TopicId, u32));
-    /// The epoch of a partition's leader, if this node knows of one.
+/// A coordinator's view of the cluster's metadata: all topics including internal ones, and the
+/// settings of groups.
+pub trait Topics/*>TopicCatalog*/ {
+    /// Returns a topic's id and partition count.
+    fn named/*>by_name*/(&self, name: &str) -> Option<(TopicId, u32)>;
+    /// Returns a topic's name and partition count.
+    fn with_id/*>by_id*/(&self, id: TopicId) -> Option<(&str, u32)>;
+    /// Calls `visit` with the name, id and partition count of every topic, in order of name.
+    fn each/*>for_each_topic*/(&self, visit: &mut dyn FnMut(&str, TopicId, u32));
+    /// Returns the epoch of a partition's leader, if this node has one.
     fn leader_epoch(&self, _topic: TopicId, _partition: PartitionIndex) -> Option<LeaderEpoch> {
         None
     }
-    /// A topic's role. None for an unknown topic, and below the feature level that stores the
-    /// authors of offsets.
+    /// Returns a topic's role in mirroring. Returns `None` for an unknown topic, and below the
+    /// feature level that stores the authors of offsets.
     fn role(&self, _topic: TopicId) -> Option<TopicRole> {
         None
     }
-    /// Whether the ACLs let a member describe a topic.
+    /// Returns whether the ACLs allow a client to describe a topic.
     fn is_visible(&self, _viewer: &groups::Viewer, _name: &str) -> bool {
         false
     }
-    /// What one group obeys, where `all` counts for every group.
-    fn settings_of(&self, _group: &str, all: &Settings) -> Settings {
-        *all
+    /// Returns `defaults` with one group's own configuration applied.
+    fn settings_of/*>group_settings*/(&self, _group: &str, defaults: &Settings) -> Settings {
+        *defaults
     }
 }
 
-/// A request in progress: its reply carries it, once.
+/// Identifies a pending request to a coordinator. Exactly one reply carries it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Token(pub u64);
+pub struct Token/*>CoordinatorToken*/(pub u64);
 
+/// An input to a coordinator.
 #[derive(Debug)]
-pub enum Event {
+pub enum Event/*>CoordinatorEvent*/ {
+    /// A client's request, whose reply carries `token`.
     Request {
         token: Token,
         request: Request,
     },
-    /// Time has passed.
+    /// The coordinator's deadline has passed, so it handles its due timers.
     Tick,
-    /// Topics were made, grown or deleted, or other ACLs decide who sees them.
+    /// Topics were created, expanded or deleted, or the ACLs have changed.
     TopicsChanged,
-    /// These topics are gone for good.
+    /// Reports topics that were deleted permanently.
     TopicsDeleted(Vec<TopicId>),
     /// A transaction that wrote to this partition has ended, and its marker has committed.
     Marker(Marker),
-    /// An `Effect::Mark` is done.
-    Marked(transactions::Marked),
-    /// An `Effect::DeadLetters` is over. Its first `count` letters are done with.
+    /// The host has written all markers of an [`Effect::Mark`].
+    Marked/*>MarkersWritten*/(transactions::Marked),
+    /// An [`Effect::DeadLetters`] has ended. Its first `count` letters need no further attempt.
     DeadLettersWritten {
         key: shares::Key,
         count: usize,
     },
 }
 
-/// What the host must do, in this order.
+/// An action that the host carries out for a coordinator. Effects are applied in order.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Effect {
-    /// Appends records, all or none of them.
+pub enum Effect/*>CoordinatorEffect*/ {
+    /// Appends records atomically to the coordinator's partition.
     Append {
         records: Vec<Stored>,
-        /// They count only once this producer's transaction is committed.
+        /// The producer whose transaction the records belong to. They take effect only if it
+        /// commits.
         producer: Option<Producer>,
     },
-    /// Answers, once all that was appended before has committed.
+    /// Sends a reply, once all earlier appends have committed.
     Reply { token: Token, reply: Result<Reply> },
-    /// Writes markers, once all that was appended before has committed; then says `Marked`.
-    Mark(transactions::Mark),
-    /// Tries once to write dead letters, after all that was appended before has committed; then says
-    /// `DeadLettersWritten`.
-    DeadLetters(shares::DeadLetters),
+    /// Writes transaction markers, once all earlier appends have committed. Then reports
+    /// [`Event::Marked`].
+    Mark/*>WriteMarkers*/(transactions::Mark),
+    /// Makes one attempt to write dead letters, once all earlier appends have committed. Then
+    /// reports [`Event::DeadLettersWritten`].
+    DeadLetters/*>WriteDeadLetters*/(shares::DeadLetters),
 }
 
-/// A record for the internal topic.
+/// A record that a coordinator appends to its internal topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Stored {
+pub struct Stored/*>CoordinatorRecord*/ {
     pub key: Bytes,
-    /// None says that what the key names is gone.
+    /// The encoded value, or `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 
-/// A committed record of the internal topic.
+/// A committed record of the internal topic, which a loading coordinator replays.
 #[derive(Clone, Copy, Debug)]
-pub struct Replayed<'a> {
+pub struct Replayed/*>ReplayedRecord*/<'a> {
     pub key: &'a [u8],
     pub value: Option<&'a [u8]>,
     pub timestamp: TimestampMs,
-    /// Of a record in a transaction: it counts once the transaction's marker says so.
+    /// The producer of a transactional record, which takes effect only with a commit marker.
     pub producer: Option<Producer>,
 }
 
-/// The end of a transaction.
+/// The commit or abort marker of a transaction that wrote to a coordinator's partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Marker {
+pub struct Marker/*>CoordinatorMarker*/ {
     pub producer: Producer,
     pub committed: bool,
 }
 
-/// What is asked of a coordinator.
+/// A request to a coordinator of any kind.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Request {
+pub enum Request/*>CoordinatorRequest*/ {
     Group(groups::Request),
     Share(shares::Request),
     Transaction(transactions::Request),
 }
 
-/// What it answers.
+/// The reply of a coordinator of any kind.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Reply {
+pub enum Reply/*>CoordinatorReply*/ {
     Group(groups::Reply),
     Share(shares::Reply),
     Transaction(transactions::Reply),
 }
 
 impl Request {
-    /// Whether nothing is ever stored for it: it is served where there is no room to store.
-    pub fn only_reads(&self) -> bool {
+    /// Returns whether the request never appends a record. Such a request is also served while the
+    /// disk is full.
+    pub fn only_reads/*>is_read_only*/(&self) -> bool {
         match self {
             Request::Group(request) => request.only_reads(),
             Request::Share(request) => request.only_reads(),

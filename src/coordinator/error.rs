@@ -1,17 +1,19 @@
-//! Why a coordinator did not do what was asked. The door translates; nothing here is Kafka's
-//! number.
+//! The reasons for which a coordinator refuses a request. The listeners translate them to Kafka's
+//! error codes.
 
 use std::fmt;
 
+/// Defines [`Error`], with the message of each variant.
 macro_rules! errors {
     ($($(#[$meta:meta])* $name:ident = $text:literal;)*) => {
+        /// The reason for which a coordinator has refused a request.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         pub enum Error {
             $($(#[$meta])* $name,)*
         }
 
         impl Error {
-            /// Brokers tell each other errors by their places here: new ones follow at the end.
+            /// All errors. Brokers send an error as its index here, so add new ones at the end.
             pub const ALL: &[Error] = &[$(Error::$name,)*];
         }
 
@@ -28,13 +30,13 @@ macro_rules! errors {
 errors! {
     /// The state is still being read. Retriable.
     Loading = "the coordinator is loading its state";
-    /// Another broker coordinates, or what was to be stored got lost. Retriable, after asking for
-    /// the coordinator.
-    NotCoordinator = "this broker does not coordinate it";
-    /// It cannot be served now: no topic, no room, or this broker is stopping. Retriable.
-    Unavailable = "the coordinator cannot serve it now";
-    /// Not done in time. It may still happen.
-    TimedOut = "not done in time; it may still happen";
+    /// Another broker is the coordinator, or an append was lost. Retriable after FindCoordinator.
+    NotCoordinator = "this broker is not the coordinator";
+    /// The internal topic is missing, the disk or the coordinator is full, or the broker is
+    /// stopping. Retriable.
+    Unavailable = "the coordinator is not available";
+    /// The request did not complete in time. It may still take effect.
+    TimedOut = "the request timed out; it may still take effect";
     /// The request contradicts itself.
     InvalidRequest = "the request is not valid";
     InvalidGroupId = "the group's id is not valid";
@@ -43,21 +45,21 @@ errors! {
     RebalanceInProgress = "the group is rebalancing: join again";
     InconsistentProtocol = "the member has no protocol in common with the group";
     InvalidSessionTimeout = "the session timeout is out of bounds";
-    GroupFull = "the group has as many members as it may have";
-    /// Another member has taken the static member's place.
+    GroupFull = "the group has reached its maximum number of members";
+    /// Another member has joined with the same instance id.
     FencedInstance = "another member has taken the place of this static member";
-    OffsetMetadataTooLarge = "what is committed with the offset is too large";
+    OffsetMetadataTooLarge = "the offset's metadata is too large";
     GroupNotFound = "there is no such group";
     NonEmptyGroup = "the group has members";
     /// Members of the group subscribe to the topic.
     SubscribedTopic = "members of the group subscribe to the topic";
-    /// A transaction has yet to decide. Retriable.
-    UnstableOffset = "a transaction has yet to decide about the offset";
-    /// A member of KIP-848 with an epoch that is too old or too new: it must join again.
+    /// An open transaction has a pending offset for the partition. Retriable.
+    UnstableOffset = "an open transaction has a pending offset";
+    /// The member epoch (KIP-848) is too old or too new, so the member must join again.
     FencedMemberEpoch = "the member's epoch is fenced: it must join again";
-    /// A member of KIP-848 with an older epoch: it must take up its newer one.
+    /// The member epoch (KIP-848) is outdated, so the member must retry with its current one.
     StaleMemberEpoch = "the member's epoch is stale";
-    /// A static member of the same instance is still there.
+    /// A static member with the same instance id has not left yet.
     UnreleasedInstance = "the instance is held by another member";
     UnsupportedAssignor = "there is no such assignor: uniform and range are known";
     InvalidRegularExpression = "the regular expression is not valid";
@@ -68,15 +70,16 @@ errors! {
     TransactionalIdNotFound = "there is no such transactional id";
     InvalidTransactionTimeout = "the transaction's timeout is out of bounds";
     InvalidTransactionState = "the transaction's state does not allow it";
-    /// The end of the last transaction is still on its way. Retriable.
+    /// The markers of the previous transaction are still being written. Retriable.
     ConcurrentTransactions = "the producer's last transaction has yet to complete";
     NotInTransaction = "the partition is not in the transaction: abort it";
-    /// A producer of a transaction with an older epoch.
+    /// The producer's epoch is not the current one of its transactional id.
     ProducerFenced = "a newer incarnation of the producer has written";
-    /// Of a member of Kafka Streams: the others run another version of the application.
+    /// The other members of a Kafka Streams group run another version of the application.
     OtherTopology = "the group runs another topology: a new one can only come once all members have left";
 }
 
 impl std::error::Error for Error {}
 
+/// The result of a request to a coordinator.
 pub type Result<T> = std::result::Result<T, Error>;

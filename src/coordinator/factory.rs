@@ -1,4 +1,4 @@
-//! Makes the state machine of each kind.
+//! Creates the state machine for each kind of coordinator.
 
 use crate::groups::Groups;
 use crate::shares::Shares;
@@ -6,8 +6,9 @@ use crate::transactions::Transactions;
 use crate::{Coordinator, Kind};
 
 impl Kind {
-    /// A coordinator without any state. `seed` is of the ids that it gives out.
-    pub fn coordinator(self, seed: u64) -> Box<dyn Coordinator> {
+    /// Creates an empty coordinator of this kind. `seed` determines the member ids that it
+    /// generates.
+    pub fn coordinator/*>new_coordinator*/(self, seed: u64) -> Box<dyn Coordinator> {
         match self {
             Kind::Groups => Box::new(Groups::new(seed)),
             Kind::ShareState => Box::new(Shares::default()),

@@ -1,20 +1,20 @@
-//! Which internal topic a coordinator's state is in, and which partition of it.
+//! The kinds of coordinators, their internal topics, and the mapping of keys to partitions.
 
-/// What a coordinator coordinates.
+/// The kind of a coordinator. Each kind has its own internal topic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Kind {
+pub enum Kind/*>CoordinatorKind*/ {
     /// Groups and their offsets; keyed by group id.
     Groups,
     /// Transactions; keyed by transactional id.
     Transactions,
-    /// Where share groups stand in a partition; keyed by `group:topic id:partition`.
+    /// The delivery state of share groups; keyed by `group:topic id:partition`.
     ShareState,
 }
 
 impl Kind {
     pub const ALL: [Kind; 3] = [Kind::Groups, Kind::Transactions, Kind::ShareState];
 
-    /// The internal topic that holds the state.
+    /// Returns the name of the internal topic that holds the state.
     pub fn topic(self) -> &'static str {
         match self {
             Kind::Groups => "__consumer_offsets",
@@ -23,20 +23,21 @@ impl Kind {
         }
     }
 
-    pub fn of_topic(name: &str) -> Option<Kind> {
+    /// Returns the kind whose internal topic has this name, or `None` for any other topic.
+    pub fn of_topic/*>from_topic*/(name: &str) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.topic() == name)
     }
 
-    /// The partition, of `partitions`, that coordinates `key`: Kafka's own choice, so that its
-    /// tools find it. None if there are no partitions.
-    pub fn partition_of(self, key: &str, partitions: u32) -> Option<u32> {
-        // Kafka takes the absolute value, and 0 for the one number that has none.
+    /// Returns the partition of the internal topic that coordinates `key`, or `None` if it has no
+    /// partitions. This is Kafka's own mapping, so that its tools find the records.
+    pub fn partition_of/*>partition_for*/(self, key: &str, partition_count: u32) -> Option<u32> {
+        // Kafka takes the absolute value, and 0 for `i32::MIN`, which has none.
         let hash = java_hash(key).checked_abs().unwrap_or(0);
-        hash.unsigned_abs().checked_rem(partitions)
+        hash.unsigned_abs().checked_rem(partition_count)
     }
 }
 
-/// Java's `String.hashCode`: over UTF-16 units.
+/// Computes Java's `String.hashCode`, which runs over UTF-16 code units.
 pub fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))

@@ -1,14 +1,16 @@
-//! Coordinators: what decides about groups, keeps their offsets, and ends transactions.
+//! The group, transaction and share coordinators.
 //!
-//! A coordinator belongs to one partition of an internal topic ([`Kind`]) and lives on the core
-//! that leads it. It is pure: [`Coordinator::step`] takes an [`Event`], changes the state at once,
-//! and leaves [`Effect`]s. The broker hosts it: it appends the records, sends a reply only once all
-//! that the coordinator appended before has committed, and gives the records back to
-//! [`Coordinator::replay`] when a partition's next leader loads. If leadership or an append is lost,
-//! the instance is dropped whole and nothing is rolled back.
+//! A coordinator belongs to one partition of an internal topic ([`Kind`]), and lives on the core
+//! that leads it. It is a pure state machine: [`Coordinator::step`] takes an [`Event`], changes the
+//! state at once, and emits [`Effect`]s.
 //!
-//! It never sees the log, a socket or a clock; requests and replies are owned types of this room,
-//! and Kafka's error codes are the door's.
+//! The broker hosts it. The broker appends the records, and sends a reply only once all earlier
+//! records have committed. It passes the records to [`Coordinator::replay`] when the partition's
+//! next leader loads. If leadership or an append is lost, the whole coordinator is dropped, and
+//! nothing is rolled back.
+//!
+//! A coordinator never accesses the log, a socket or a clock. Requests and replies are owned types
+//! of this crate, and the listeners choose Kafka's error codes.
 
 mod api;
 mod coordinator;

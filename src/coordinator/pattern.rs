@@ -4,28 +4,29 @@ use regex::{Regex, RegexBuilder};
 
 use crate::{Error, Result};
 
-/// Of one pattern.
+/// The longest regular expression that a client may send.
 const PATTERN_BYTES_MAX: usize = 4 << 10;
-/// Of a compiled pattern.
+/// The limit on the memory of a compiled regular expression.
 const COMPILED_BYTES_MAX: usize = 256 << 10;
 
-/// What matches a whole text.
+/// Compiles a pattern so that it matches only a whole string.
 ///
 /// # Errors
-/// `InvalidRegularExpression`, also for one that is too large.
-pub(crate) fn whole(pattern: &str) -> Result<Regex> {
+/// `InvalidRegularExpression` if the pattern is malformed or too large.
+pub(crate) fn whole/*>compile_anchored*/(pattern: &str) -> Result<Regex> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(Error::InvalidRegularExpression);
     }
-    // Compiled on its own first: a pattern may not close the group around it.
+    // Also compile the pattern alone. Otherwise one such as `a)|(b` could close the enclosing
+    // group.
     let compile = |text: &str| {
         let mut builder = RegexBuilder::new(text);
         builder.size_limit(COMPILED_BYTES_MAX).build()
     };
     let alone = compile(pattern);
-    let whole = compile(&format!("^(?:{pattern})$"));
-    match (alone, whole) {
-        (Ok(_), Ok(whole)) => Ok(whole),
+    let anchored = compile(&format!("^(?:{pattern})$"));
+    match (alone, anchored) {
+        (Ok(_), Ok(anchored)) => Ok(anchored),
         _ => Err(Error::InvalidRegularExpression),
     }
 }

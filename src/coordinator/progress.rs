@@ -1,44 +1,48 @@
-//! How far groups have read, for their lag. A coordinator may know millions of offsets, so it tells them page by page.
+//! The positions of groups in their partitions, from which lag is computed. A coordinator may have
+//! millions of offsets, so it reports them in pages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs, TopicId};
 
-/// So many groups and partitions together are looked at for one page.
-pub const PAGE_STEPS: usize = 128;
+/// The most groups and partitions, counted together, that are visited for one page of progress.
+pub const PAGE_STEPS/*>PROGRESS_PAGE_STEPS*/: usize = 128;
 
-/// One group in one partition.
+/// The position of one group in one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Progress {
+pub struct Progress/*>GroupPartitionProgress*/ {
     pub group: Arc<str>,
-    /// None for a share group, whose members another coordinator knows.
-    pub members: Option<u32>,
+    /// The number of members. `None` for a share group, whose members another coordinator tracks.
+    pub members/*>member_count*/: Option<u32>,
     pub topic: TopicId,
     pub partition: PartitionIndex,
-    /// The first record that the group is not done with. None if it has committed nothing here.
+    /// The first offset that the group has not finished, or `None` if it has committed none in this
+    /// partition.
     pub offset: Option<Offset>,
-    /// None for a share group too.
+    /// The time of the commit. `None` without a commit, and for a share group.
     pub committed_at: Option<TimestampMs>,
-    /// Of the records after that one, so many are done with.
-    pub done: u64,
+    /// The number of records after `offset` that a share group has finished already.
+    pub done/*>completed_count*/: u64,
 }
 
+/// One page of the positions of a coordinator's groups.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ProgressPage {
     pub rows: Vec<Progress>,
-    /// None after the last page.
+    /// The start of the next page, or `None` after the last page.
     pub next: Option<Bookmark>,
 }
 
-/// Where a page begins. The default is the first page.
+/// The group and the partition at which a page of progress begins. The default is the first page.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Bookmark {
+pub struct Bookmark/*>ProgressCursor*/ {
     pub(crate) group: String,
-    /// Committed offsets are sorted by the topic's name, and share groups by its id.
+    /// The topic's name, by which committed offsets are sorted.
     pub(crate) topic: String,
+    /// The topic's id, by which the partitions of share groups are sorted.
     pub(crate) topic_id: TopicId,
     pub(crate) partition: i32,
     /// The topics that the members of `group` read. They are looked up once for all of its pages.
-    pub(crate) read: Option<Arc<BTreeSet<String>>>,
+    pub(crate) read/*>consumed_topics*/: Option<Arc<BTreeSet<String>>>,
 }

@@ -1,35 +1,35 @@
-//! What coordinators obey, from the broker's configuration.
+//! The settings of coordinators, from the broker's configuration.
 
 use std::time::Duration;
 
-/// All of it, as it stands when a step is taken.
+/// The settings of all kinds of coordinators, as of one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Settings {
+pub struct Settings/*>CoordinatorSettings*/ {
     pub groups: GroupSettings,
     pub shares: ShareSettings,
     pub streams: StreamsSettings,
     pub transactions: TransactionSettings,
 }
 
-/// The defaults are Kafka's.
+/// The settings of classic groups, consumer groups and offsets. The defaults are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupSettings {
     /// `group.min.session.timeout.ms`, of classic members.
-    pub session_min: Duration,
+    pub session_min/*>session_timeout_min*/: Duration,
     /// `group.max.session.timeout.ms`, of classic members.
-    pub session_max: Duration,
+    pub session_max/*>session_timeout_max*/: Duration,
     /// `group.initial.rebalance.delay.ms`: how long an empty classic group waits for more members.
     pub initial_delay: Duration,
-    /// `group.max.size`: members of one group.
+    /// `group.max.size`: the most members of one group.
     pub members_max: u32,
-    /// `offset.metadata.max.bytes`: of what is committed with an offset.
+    /// `offset.metadata.max.bytes`: the longest metadata that may be committed with an offset.
     pub offset_metadata_bytes_max: u32,
     /// `offsets.retention.minutes`: how long offsets outlive their group's last member.
     pub offsets_retention: Duration,
     /// `group.consumer.session.timeout.ms`, of members of KIP-848.
-    pub consumer_session: Duration,
+    pub consumer_session/*>consumer_session_timeout*/: Duration,
     /// `group.consumer.heartbeat.interval.ms`, of members of KIP-848.
-    pub consumer_heartbeat: Duration,
+    pub consumer_heartbeat/*>consumer_heartbeat_interval*/: Duration,
 }
 
 impl Default for GroupSettings {
@@ -47,17 +47,18 @@ impl Default for GroupSettings {
     }
 }
 
-/// Of share groups. The defaults are Kafka's.
+/// The settings of share groups. The defaults are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShareSettings {
-    /// How long a member may hold a record.
-    pub lock: Duration,
-    /// After so many deliveries, a record is given up.
+    /// The time for which an acquired record stays locked for its member.
+    pub lock/*>lock_duration*/: Duration,
+    /// The number of deliveries after which a record that is not accepted is archived.
     pub deliveries_max: i16,
-    /// Records of a partition that are not done with while others after them are.
-    pub records_max: u32,
-    pub session: Duration,
-    /// Records that are rejected or given up go to a dead-letter topic (KIP-1191).
+    /// The most records per partition whose delivery has begun and is not complete.
+    pub records_max/*>in_flight_records_max*/: u32,
+    pub session/*>session_timeout*/: Duration,
+    /// Whether records that are rejected or reach the delivery limit go to a dead-letter topic
+    /// (KIP-1191).
     pub has_dead_letter_topic: bool,
 }
 
@@ -73,14 +74,14 @@ impl Default for ShareSettings {
     }
 }
 
-/// Of groups of Kafka Streams. The defaults are Kafka's.
+/// The settings of Kafka Streams groups. The defaults are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamsSettings {
-    pub session: Duration,
-    /// How long a new group waits for more members.
+    pub session/*>session_timeout*/: Duration,
+    /// The time for which a new group waits for more members.
     pub initial_delay: Duration,
-    /// How many copies of each task's state there are beside the one in use.
-    pub standbys: u32,
+    /// The number of standbys per stateful task.
+    pub standbys/*>standby_replicas*/: u32,
 }
 
 impl Default for StreamsSettings {
@@ -93,10 +94,10 @@ impl Default for StreamsSettings {
     }
 }
 
-/// Of transactions. The defaults are Kafka's.
+/// The settings of transactions. The defaults are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionSettings {
-    /// `transaction.max.timeout.ms`: the longest that a producer may ask for.
+    /// `transaction.max.timeout.ms`: the longest timeout that a producer may request.
     pub timeout_max: Duration,
     /// `transactional.id.expiration.ms`: how long an unused transactional id is kept.
     pub id_expiration: Duration,

@@ -1,4 +1,4 @@
-//! For the tests of several coordinators.
+//! Test helpers that the coordinators share.
 
 use corelog_base::TopicId;
 
@@ -16,5 +16,5 @@ impl Topics for NoTopics {
         None
     }
 
-    fn each(&self, _take: &mut dyn FnMut(&str, TopicId, u32)) {}
+    fn each(&self, _visit: &mut dyn FnMut(&str, TopicId, u32)) {}
 }

@@ -1,5 +1,5 @@
-//! What doors ask of a group's coordinator, and what they get. All of it is owned: it travels to the
-//! core that leads the group's partition.
+//! The requests that listeners send to a group coordinator, and its replies. They own their data,
+//! because they travel to the core that leads the group's partition.
 
 use core::net::IpAddr;
 use std::time::Duration;
@@ -11,74 +11,87 @@ use super::mirror::{MirrorView, MirrorWrite};
 use super::streams::{DescribedStreams, StreamsBeat, StreamsHeartbeat};
 use crate::{Producer, Result};
 
+/// A request to a group coordinator.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Request {
+pub enum Request/*>GroupRequest*/ {
     Join(Join),
     Sync(Sync),
+    /// A heartbeat of the classic protocol.
     Heartbeat(Heartbeat),
     Leave(Leave),
+    /// Commits offsets.
     Commit(Commit),
-    /// Offsets that count once the producer's transaction is committed.
+    /// Commits offsets that take effect once the producer's transaction commits.
     TransactionalCommit(TransactionalCommit),
+    /// Reads committed offsets.
     Fetch(Fetch),
+    /// Lists the groups of this coordinator.
     List(List),
-    /// A classic group.
+    /// Describes the classic group with this id.
     Describe(String),
+    /// Deletes the group with this id.
     Delete(String),
     DeleteOffsets(DeleteOffsets),
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
-    /// A group of KIP-848.
+    /// Describes the consumer group (KIP-848) with this id.
     DescribeConsumer(String),
     ShareHeartbeat(Box<ShareHeartbeat>),
-    /// A share group.
+    /// Describes the share group with this id.
     DescribeShare(String),
-    /// A share group without members has a place in these partitions. It is made if there is none.
-    BeginShared {
+    /// Records that a share group without members has state in these partitions. Creates the group
+    /// if needed.
+    BeginShared/*>InitSharePartitions*/ {
         group: String,
-        places: Vec<(TopicId, i32)>,
+        places/*>partitions*/: Vec<(TopicId, i32)>,
     },
-    /// A share group without members has no place in a topic any more.
-    ForgetShared {
+    /// Records that a share group without members no longer has state in a topic.
+    ForgetShared/*>RemoveShareTopic*/ {
         group: String,
         topic: TopicId,
     },
     StreamsHeartbeat(Box<StreamsHeartbeat>),
-    /// A group of Kafka Streams.
+    /// Describes the Kafka Streams group with this id.
     DescribeStreams(String),
-    /// A group's offsets with their authors, and the mirror's notes.
+    /// Reads a group's offsets with their authors, and the mirror's notes.
     MirrorRead(String),
+    /// Conditionally changes a group's offsets and notes, for the mirror.
     MirrorWrite(MirrorWrite),
     /// An ordinary commit by the mirror of version 0.3.0.
     MirrorCommit(Commit),
 }
 
+/// The reply of a group coordinator to a successful request.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Reply {
+pub enum Reply/*>GroupReply*/ {
     Joined(Joined),
-    /// Join again as the member of this id (KIP-394).
-    JoinAs(String),
+    /// The client must join again with this member id (KIP-394).
+    JoinAs/*>MemberIdRequired*/(String),
     Synced(Synced),
+    /// The request has succeeded, and has no result.
     Done,
-    /// In the order of those who leave.
+    /// The outcome for each leaving member, in the order of the request.
     Left(Vec<Result<()>>),
-    /// In the order of the partitions that were named.
+    /// The outcome for each partition, in the order of the request.
     Partitions(Vec<Result<()>>),
     Fetched(Vec<FetchedTopic>),
     Listed(Vec<Listed>),
     Described(Described),
-    Beat(Beat),
+    /// The reply to a heartbeat in a consumer group or a share group.
+    Beat/*>Heartbeat*/(Beat),
     DescribedConsumer(DescribedConsumer),
     DescribedShare(DescribedShare),
-    StreamsBeat(Box<StreamsBeat>),
+    StreamsBeat/*>StreamsHeartbeat*/(Box<StreamsBeat>),
     DescribedStreams(DescribedStreams),
     MirrorView(MirrorView),
     MirrorWritten {
+        /// The number of changes that were skipped, because their conditions did not hold.
         skipped_count: usize,
     },
 }
 
 impl Request {
-    pub(crate) fn only_reads(&self) -> bool {
+    /// Returns whether the request never appends a record.
+    pub(crate) fn only_reads/*>is_read_only*/(&self) -> bool {
         matches!(
             self,
             Request::Heartbeat(_)
@@ -93,50 +106,57 @@ impl Request {
     }
 }
 
-/// Who speaks, as it is shown to people.
+/// The client id and the host of a member, as the description of its group shows them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Client {
+pub struct Client/*>MemberClient*/ {
     pub id: String,
     pub host: String,
 }
 
+/// A JoinGroup request of the classic protocol.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Join {
+pub struct Join/*>JoinGroupParams*/ {
     pub group: String,
     pub client: Client,
-    /// Empty for a first request.
+    /// The member id. It is empty in a first request.
     pub member: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    pub session_ms: i32,
-    pub rebalance_ms: i32,
+    pub session_ms/*>session_timeout_ms*/: i32,
+    pub rebalance_ms/*>rebalance_timeout_ms*/: i32,
     pub protocol_type: String,
-    /// The most wanted first, each with its opaque metadata.
+    /// The supported protocols in order of preference, each with its opaque metadata.
     pub protocols: Vec<(String, Bytes)>,
-    pub abilities: Abilities,
+    pub abilities/*>capabilities*/: Abilities,
 }
 
-/// What a member's version of JoinGroup can say.
+/// The features that a member's version of JoinGroup supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Abilities {
-    /// It takes an id and joins again with it (version 4).
-    pub takes_id: bool,
-    /// As the leader it can be told to keep the assignment (version 9).
-    pub skips_assignment: bool,
+pub struct Abilities/*>JoinCapabilities*/ {
+    /// Whether the member can receive an id and join again with it (version 4).
+    pub takes_id/*>supports_member_id_required*/: bool,
+    /// Whether the member, as the leader, can be instructed to keep the assignment (version 9).
+    pub skips_assignment/*>supports_skip_assignment*/: bool,
 }
 
+/// The result of a successful JoinGroup.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Joined {
+pub struct Joined/*>JoinGroupResult*/ {
     pub generation: i32,
     pub protocol_type: String,
+    /// The name of the protocol that the group has selected.
     pub protocol: String,
+    /// The member id of the group's leader.
     pub leader: String,
+    /// The id of the member that has joined.
     pub member: String,
+    /// Whether the leader must keep the current assignment instead of computing one.
     pub skip_assignment: bool,
-    /// For the leader only; others get none.
+    /// All members, in the reply to the leader. It is empty for the others.
     pub members: Vec<JoinedMember>,
 }
 
+/// A member and its protocol metadata, as JoinGroup reports it to the group's leader.
 #[derive(Clone, PartialEq, Debug)]
 pub struct JoinedMember {
     pub id: String,
@@ -144,76 +164,86 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
-/// A member of a generation, as it names itself.
+/// The member id, instance id and generation with which a request identifies its sender.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Membership {
-    /// Of a classic group, or the member's epoch; -1 is from outside of the group's generations.
+pub struct Membership/*>MemberIdentity*/ {
+    /// The generation of a classic group, or the member epoch. -1 if the sender is not a member.
     pub generation: i32,
     pub member: String,
     pub instance: Option<String>,
 }
 
 impl Membership {
-    /// Whether a commit from outside of the group counts: nobody is in it, or a transaction names no member.
-    pub(crate) fn may_be_outside(&self, is_empty: bool, transactional: bool) -> bool {
-        let nameless = self.member.is_empty() && self.instance.is_none();
-        self.generation < 0 && (is_empty || transactional && nameless)
+    /// Returns whether a commit without a generation is allowed: the group is empty, or the commit
+    /// is transactional and names no member.
+    pub(crate) fn may_be_outside/*>may_commit_as_non_member*/(&self, is_group_empty: bool, transactional: bool) -> bool {
+        let is_anonymous = self.member.is_empty() && self.instance.is_none();
+        self.generation < 0 && (is_group_empty || transactional && is_anonymous)
     }
 }
 
+/// A SyncGroup request of the classic protocol.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Sync {
+pub struct Sync/*>SyncGroupParams*/ {
     pub group: String,
     pub membership: Membership,
-    /// None is not checked.
+    /// The protocol type that the group must have. `None` skips the check.
     pub protocol_type: Option<String>,
-    /// None is not checked.
+    /// The protocol that the group must have selected. `None` skips the check.
     pub protocol: Option<String>,
-    /// From the leader: what each member gets.
+    /// The encoded assignment of each member. Only the leader sends these.
     pub assignments: Vec<(String, Bytes)>,
 }
 
+/// The result of a successful SyncGroup, with the member's encoded assignment.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Synced {
+pub struct Synced/*>SyncGroupResult*/ {
     pub protocol_type: String,
     pub protocol: String,
     pub assignment: Bytes,
 }
 
+/// A Heartbeat request of the classic protocol.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Heartbeat {
+pub struct Heartbeat/*>ClassicHeartbeat*/ {
     pub group: String,
     pub membership: Membership,
 }
 
+/// A LeaveGroup request, which removes one or more members.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Leave {
+pub struct Leave/*>LeaveGroupParams*/ {
     pub group: String,
     pub members: Vec<Leaver>,
 }
 
+/// A member that a LeaveGroup request names.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Leaver {
-    /// Empty if a static member is named by its instance.
+pub struct Leaver/*>MemberToRemove*/ {
+    /// The member id. It is empty if a static member is named by its instance id alone.
     pub member: String,
     pub instance: Option<String>,
 }
 
+/// A request to commit a group's offsets.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Commit {
+pub struct Commit/*>OffsetCommitParams*/ {
     pub group: String,
     pub membership: Membership,
-    /// How long the offsets live, whatever the group does; None leaves it to the broker.
+    /// The time for which the offsets are retained, whether or not the group has members. `None`
+    /// uses the broker's rule.
     pub retention_ms: Option<i64>,
     pub topics: Vec<CommitTopic>,
 }
 
+/// An offset commit that is part of a producer's transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactionalCommit {
     pub producer: Producer,
     pub commit: Commit,
 }
 
+/// The offsets to commit for one topic.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CommitTopic {
     pub name: String,
@@ -221,72 +251,78 @@ pub struct CommitTopic {
     pub partitions: Vec<CommitPartition>,
 }
 
+/// The offset to commit for one partition.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CommitPartition {
     pub partition: i32,
     pub offset: Offset,
-    /// -1 is unknown.
+    /// The leader epoch of the last consumed record, or -1 if it is unknown.
     pub leader_epoch: LeaderEpoch,
     pub metadata: String,
 }
 
+/// A request to read a group's committed offsets.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Fetch {
+pub struct Fetch/*>OffsetFetchParams*/ {
     pub group: String,
-    /// None asks without being a member.
+    /// The identity to validate, or `None` if the sender is not a member.
     pub membership: Option<Membership>,
-    /// Topics with their partitions; None asks for all.
+    /// The topics with their partitions. `None` requests all.
     pub topics: Option<Vec<(String, Vec<i32>)>>,
-    /// Refuses a partition of whose offset a transaction has yet to decide.
+    /// Whether a partition fails while an open transaction has a pending offset for it.
     pub require_stable: bool,
 }
 
+/// The committed offsets of one topic, in the reply to an offset fetch.
 #[derive(Clone, PartialEq, Debug)]
-pub struct FetchedTopic {
+pub struct FetchedTopic/*>FetchedTopicOffsets*/ {
     pub name: String,
+    /// The result for each partition. `Ok(None)` means that no offset is committed.
     pub partitions: Vec<(i32, Result<Option<Committed>>)>,
 }
 
-/// A committed offset.
+/// A committed offset, in the reply to an offset fetch.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Committed {
+pub struct Committed/*>FetchedOffset*/ {
     pub offset: Offset,
-    /// -1 is unknown.
+    /// The leader epoch that was committed with the offset, or -1 if it is unknown.
     pub leader_epoch: LeaderEpoch,
-    /// As it was committed, unchanged.
+    /// The client's metadata, exactly as it was committed.
     pub metadata: String,
 }
 
-/// Empty filters list everything.
+/// The filters of a ListGroups request. An empty filter matches every group.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct List {
-    /// Names of states, in any case of letters.
+pub struct List/*>ListGroupsFilter*/ {
+    /// The group states to list, compared without regard to case.
     pub states: Vec<String>,
-    /// Names of types, in any case of letters.
+    /// The group types to list, compared without regard to case.
     pub types: Vec<String>,
 }
 
+/// One group in the reply to ListGroups.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listed {
+pub struct Listed/*>GroupOverview*/ {
     pub group: String,
     pub protocol_type: String,
     pub state: &'static str,
-    /// `classic`, `consumer`, `share` or `streams`.
+    /// The group type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
 }
 
-/// A classic group.
+/// The state and the members of a classic group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Described {
+pub struct Described/*>ClassicGroupDescription*/ {
     pub state: &'static str,
     pub protocol_type: String,
-    /// Empty if none is chosen.
+    /// The selected protocol. It is empty if there is none.
     pub protocol: String,
     pub members: Vec<DescribedMember>,
 }
 
+/// A member of a classic group, with its encoded subscription and assignment.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedMember {
+pub struct DescribedMember/*>ClassicMemberDescription*/ {
     pub id: String,
     pub instance: Option<String>,
     pub client: Client,
@@ -294,67 +330,76 @@ pub struct DescribedMember {
     pub assignment: Bytes,
 }
 
+/// A request to delete a group's committed offsets for some partitions.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DeleteOffsets {
     pub group: String,
     pub topics: Vec<(String, Vec<i32>)>,
 }
 
-/// A heartbeat of a member of KIP-848. What is None has not changed.
+/// A ConsumerGroupHeartbeat request (KIP-848). An optional field is `None` if it has not changed.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConsumerHeartbeat {
     pub group: String,
     pub client: Client,
-    /// Made by the member; empty in the first request of older clients.
+    /// The member id, which the client generates. It is empty in the first request of older
+    /// clients.
     pub member: String,
-    /// 0 joins, -1 leaves, -2 leaves as a static member that comes back.
+    /// The member epoch. 0 joins, -1 leaves, and -2 leaves as a static member that will return.
     pub epoch: i32,
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
     pub rack: Option<String>,
-    pub rebalance_ms: Option<i32>,
+    pub rebalance_ms/*>rebalance_timeout_ms*/: Option<i32>,
+    /// The names of the subscribed topics.
     pub topics: Option<Vec<String>>,
-    /// Empty for none.
+    /// The regular expression of the subscribed topics. An empty one removes it.
     pub pattern: Option<String>,
+    /// The name of the preferred server-side assignor.
     pub assignor: Option<String>,
-    /// What the member has.
+    /// The partitions that the member currently owns.
     pub owned: Option<Vec<(TopicId, Vec<i32>)>>,
-    /// None if ACLs are not enforced.
+    /// The identity whose ACLs limit the topics that a pattern matches. `None` if ACLs are not
+    /// enforced.
     pub viewer: Option<Viewer>,
-    /// How long an answer without news may wait for some. It waits one heartbeat interval at most.
+    /// The longest time for which the reply may be held until the assignment changes. It is held
+    /// for one heartbeat interval at most.
     pub hold_max: Duration,
 }
 
-/// Whose ACLs decide which topics a pattern matches.
+/// The client identity whose ACLs decide which topics a subscription pattern matches.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Viewer {
+pub struct Viewer/*>TopicViewer*/ {
     pub principal: Principal,
     pub address: IpAddr,
     pub is_super_user: bool,
-    /// Of the ACLs. Patterns are matched again when it changes.
-    pub revision: u64,
+    /// The revision of the ACLs. Patterns are matched again when it changes.
+    pub revision/*>acl_revision*/: u64,
 }
 
-/// The answer to a heartbeat.
+/// The reply to a heartbeat in a consumer group or a share group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Beat {
+pub struct Beat/*>MemberHeartbeatResult*/ {
     pub member: String,
     pub epoch: i32,
-    /// None if it has not changed.
+    /// The partitions that are assigned to the member, or `None` if they have not changed.
     pub assignment: Option<Vec<(TopicId, Vec<i32>)>>,
 }
 
-/// A group of KIP-848.
+/// The state and the members of a consumer group (KIP-848).
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedConsumer {
+pub struct DescribedConsumer/*>ConsumerGroupDescription*/ {
     pub state: &'static str,
     pub epoch: i32,
+    /// The group epoch for which the target assignment was computed.
     pub assignment_epoch: i32,
     pub assignor: &'static str,
     pub members: Vec<DescribedConsumerMember>,
 }
 
+/// A member of a consumer group, with its subscription and its current and target assignments.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedConsumerMember {
+pub struct DescribedConsumerMember/*>ConsumerMemberDescription*/ {
     pub id: String,
     pub instance: Option<String>,
     pub rack: Option<String>,
@@ -364,37 +409,39 @@ pub struct DescribedConsumerMember {
     pub pattern: Option<String>,
     pub assigned: Vec<TopicPartitions>,
     pub target: Vec<TopicPartitions>,
-    /// It speaks the classic protocol.
-    pub classic: bool,
+    /// Whether the member uses the classic protocol.
+    pub classic/*>is_classic*/: bool,
 }
 
-/// Partitions of a topic: its id, its name (empty if it is gone), and which.
+/// A topic's id, its name and some of its partitions. The name is empty if the topic was deleted.
 pub type TopicPartitions = (TopicId, String, Vec<i32>);
 
-/// A heartbeat of a member of a share group. What is None has not changed.
+/// A ShareGroupHeartbeat request. An optional field is `None` if it has not changed.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ShareHeartbeat {
     pub group: String,
     pub client: Client,
     pub member: String,
-    /// 0 joins, -1 leaves.
+    /// The member epoch. 0 joins, and -1 leaves.
     pub epoch: i32,
     pub rack: Option<String>,
+    /// The names of the subscribed topics.
     pub topics: Option<Vec<String>>,
 }
 
-/// A share group.
+/// The state and the members of a share group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedShare {
+pub struct DescribedShare/*>ShareGroupDescription*/ {
     pub state: &'static str,
     pub epoch: i32,
     pub members: Vec<DescribedShareMember>,
-    /// Where the group has a place.
-    pub begun: Vec<TopicPartitions>,
+    /// The partitions in which the group has delivery state.
+    pub begun/*>initialized_partitions*/: Vec<TopicPartitions>,
 }
 
+/// A member of a share group, with its subscription and its assignment.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedShareMember {
+pub struct DescribedShareMember/*>ShareMemberDescription*/ {
     pub id: String,
     pub rack: Option<String>,
     pub epoch: i32,

@@ -3,15 +3,18 @@
 use corelog_base::{Offset, Role, TopicId};
 use corelog_wire::kafka::OffsetAuthor;
 
-/// A topic's role by the metadata. The default is that of an ordinary topic.
+/// A topic's role in mirroring, according to the metadata. The default is that of an ordinary
+/// topic.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct TopicRole {
     pub role: Role,
+    /// The generation of the topic's mirror target.
     pub generation: u32,
+    /// The revision of the topic's mirror target.
     pub revision: u32,
 }
 
-/// Conditional writes to one group. Each is applied or skipped on its own.
+/// The mirror's conditional writes to one group. Each is applied or skipped on its own.
 #[derive(Clone, PartialEq, Debug)]
 pub struct MirrorWrite {
     pub group: String,
@@ -25,16 +28,16 @@ pub struct MirrorWrite {
 pub struct OffsetChange {
     pub topic: TopicId,
     pub partition: i32,
-    /// The revision that the topic's target must have.
+    /// The revision that the topic's mirror target must have.
     pub revision: u32,
-    /// The offset that the group must have.
+    /// The offset that must currently be committed, or `None` if there must be none.
     pub expected: Option<Offset>,
-    /// None deletes the offset.
+    /// The new offset. `None` deletes the offset.
     pub offset: Option<Offset>,
     pub metadata: String,
 }
 
-/// A compare-and-set of the mirror's note on one partition. No bytes stand for no note.
+/// A compare-and-set of the mirror's note on one partition. An empty value means no note.
 #[derive(Clone, PartialEq, Debug)]
 pub struct NoteChange {
     pub topic: TopicId,
@@ -43,14 +46,15 @@ pub struct NoteChange {
     pub note: Vec<u8>,
 }
 
-/// All that the mirror reads of one group.
+/// The committed offsets and the mirror's notes of one group.
 #[derive(Clone, Default, PartialEq, Debug)]
-pub struct MirrorView {
+pub struct MirrorView/*>MirrorGroupView*/ {
     pub offsets: Vec<AuthoredOffset>,
-    /// Each with its topic and partition.
+    /// The mirror's notes, each with its topic and partition.
     pub notes: Vec<(String, i32, Vec<u8>)>,
 }
 
+/// A committed offset, and whether a client or the mirror has written it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct AuthoredOffset {
     pub topic: String,

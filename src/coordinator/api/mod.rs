@@ -1,7 +1,7 @@
 //! The requests and replies of all coordinators.
 //!
-//! They are plain data, below the state machines: the seam in `coordinator.rs` names all of them, and each machine
-//! names the seam.
+//! They are plain data, and do not depend on the state machines. The interface in `coordinator.rs`
+//! refers to all of them, and each state machine implements that interface.
 
 pub(crate) mod groups;
 pub(crate) mod mirror;

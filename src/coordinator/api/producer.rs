@@ -2,9 +2,9 @@
 
 use corelog_base::{ProducerEpoch, ProducerId};
 
-/// A producer that writes in a transaction.
+/// The id and the epoch of a transactional producer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Producer {
+pub struct Producer/*>ProducerIdAndEpoch*/ {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }

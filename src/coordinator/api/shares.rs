@@ -1,170 +1,205 @@
-//! What doors ask about a share group's place in a partition, and what they get.
+//! The requests that listeners send to a share coordinator, and its replies. Each concerns a *share
+//! partition*: the delivery state of one share group in one partition.
 
 use corelog_base::{Offset, TopicId};
 
 use crate::{Error, Result};
 
-/// A connection of a member; no two of a node have the same.
+/// The acknowledgement of an offset that has no record.
+pub(crate) const GAP: i8 = 0;
+/// The acknowledgement of a record that was processed.
+pub(crate) const ACCEPT: i8 = 1;
+/// The acknowledgement that makes a record available for another delivery.
+pub(crate) const RELEASE: i8 = 2;
+/// The acknowledgement of a record that must not be delivered again.
+pub(crate) const REJECT: i8 = 3;
+/// The acknowledgement that extends the member's lock on a record.
+pub(crate) const RENEW: i8 = 4;
+
+/// Identifies a member's connection. It is unique within a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
-/// A share group in a partition.
+/// Identifies the delivery state of one share group in one partition.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Key {
+pub struct Key/*>SharePartitionKey*/ {
     pub group: String,
     pub topic: TopicId,
     pub partition: i32,
 }
 
+/// A request to a share coordinator, about one share group in one partition.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Request {
-    /// Where the group begins, if it has not begun.
-    Begin {
+pub enum Request/*>ShareStateRequest*/ {
+    /// Sets the group's start offset, unless it has state in the partition already.
+    Begin/*>Initialize*/ {
         key: Key,
         start: Offset,
     },
-    /// The next record that somebody may have.
-    Next(Next),
-    /// A read at an offset that `Next` gave was told that the log ends before it.
-    Cut {
+    /// Returns the offset of the next record that can be acquired.
+    Next/*>NextOffset*/(Next),
+    /// Moves the group back to the log's end, after a read at its next offset was out of range.
+    Cut/*>Truncate*/ {
         key: Key,
+        /// The offset at which the read failed.
         read: Offset,
+        /// The log's end offset.
         end: Offset,
     },
     Acquire(Acquire),
     Acknowledge(Acknowledge),
-    /// A member is gone, or one connection of it: what it holds is free.
+    /// Releases the records of a member that has left, or only those that it acquired through one
+    /// connection.
     Release {
         key: Key,
         member: String,
         connection: Option<ConnectionId>,
     },
+    /// Returns the group's position in the partition.
     Read(Key),
-    /// Begins anew at an offset; what was held is forgotten.
-    Set {
+    /// Discards the delivery state, including all locks, and starts again at an offset.
+    Set/*>Reset*/ {
         key: Key,
         start: Offset,
     },
+    /// Deletes the group's state in the partition.
     Delete(Key),
 }
 
+/// The reply of a share coordinator.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Reply {
+pub enum Reply/*>ShareStateReply*/ {
     Done,
-    /// The group has not begun in this partition. Or a verdict is refused, and the member may have lost its lock
-    /// with an earlier leader or coordinator.
+    /// The group has no state in this partition. Or an acknowledgement is refused, and the member
+    /// may have lost its lock in a change of leader or coordinator.
     Unknown,
-    /// None if everything is held, or as much as may be.
-    Next(Option<Offset>),
+    /// The next offset to read. `None` if no record is available and the in-flight limit is
+    /// reached.
+    Next/*>NextOffset*/(Option<Offset>),
     Acquired(Vec<Acquired>),
     Position(Position),
 }
 
+/// A request for the offset of the next record that a share group can acquire.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Next {
+pub struct Next/*>NextOffsetParams*/ {
     pub key: Key,
-    /// Records before it are gone.
+    /// The partition's log start offset. The group skips the records before it.
     pub log_start: Offset,
 }
 
+/// A request to lock available records for a member, among the batches that were read for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Acquire {
+pub struct Acquire/*>AcquireParams*/ {
     pub key: Key,
     pub member: String,
     pub connection: ConnectionId,
-    /// Where the read began, as `Next` gave it.
+    /// The offset at which the read began, as the coordinator returned it.
     pub from: Offset,
-    /// All that the log has from there on, ascending, as far as it was read.
+    /// Every batch that was read from that offset on, ascending.
     pub batches: Vec<Batch>,
     pub records_max: u32,
     pub mode: Mode,
 }
 
-/// How `records_max` is meant.
+/// Selects whether an acquisition's `records_max` is a strict limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mode {
-    /// May be exceeded to the end of a batch.
+pub enum Mode/*>AcquireLimitMode*/ {
+    /// The limit may be exceeded to finish a batch.
     Batches,
+    /// The limit is strict.
     Records,
 }
 
+/// The offset range of a record batch that was read for a share group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Batch {
+pub struct Batch/*>BatchOffsets*/ {
     pub first: Offset,
-    /// Inclusive.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// Markers, or records that nobody may see any more: nobody gets them.
-    pub control: bool,
+    /// Whether the batch is never delivered: it has markers, or records that consumers must not
+    /// see.
+    pub control/*>is_skipped*/: bool,
 }
 
+/// A range of records that a member has acquired, all with the same delivery count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Acquired {
+pub struct Acquired/*>AcquiredRange*/ {
     pub first: Offset,
-    /// Inclusive.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// How often these were delivered, this time included.
-    pub count: i16,
+    /// The number of deliveries, including this one.
+    pub count/*>delivery_count*/: i16,
 }
 
+/// A member's acknowledgements of records in one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Acknowledge {
+pub struct Acknowledge/*>AcknowledgeParams*/ {
     pub key: Key,
     pub member: String,
     pub batches: Vec<Verdicts>,
 }
 
+/// A range of offsets with the member's acknowledgement of each.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Verdicts {
+pub struct Verdicts/*>AcknowledgedRange*/ {
     pub first: Offset,
-    /// Inclusive.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// One a record, or one for all: 0 gap, 1 accept, 2 release, 3 reject, 4 renew.
+    /// The acknowledgement types, one per record or one for all: 0 gap, 1 accept, 2 release, 3
+    /// reject, 4 renew.
     pub types: Vec<i8>,
 }
 
+/// The progress of a share group in a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Position {
-    /// Everything before it is done with.
+pub struct Position/*>SharePosition*/ {
+    /// The offset before which the delivery of all records is complete.
     pub start: Offset,
-    /// Records from the start on that are done with.
-    pub done: i64,
+    /// The number of records from the start on whose delivery is complete.
+    pub done/*>completed_count*/: i64,
 }
 
 /// Records of one partition for the dead-letter topic of their group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeadLetters {
     pub key: Key,
-    /// Ascending, and at least one.
+    /// The records to write, ascending by offset. There is at least one.
     pub letters: Vec<DeadLetter>,
-    /// How many tries in a row have written nothing.
+    /// The number of consecutive attempts that have written nothing.
     pub failures: u32,
 }
 
+/// A record to be copied to a share group's dead-letter topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeadLetter {
     pub offset: Offset,
-    pub deliveries: i16,
+    pub deliveries/*>delivery_count*/: i16,
     pub cause: Cause,
 }
 
-/// Why a record is a dead letter.
+/// The reason why a record goes to the dead-letter topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cause {
+pub enum Cause/*>DeadLetterCause*/ {
+    /// A member has rejected the record.
     Rejected,
+    /// The record has reached the limit on deliveries.
     DeliveryLimit,
 }
 
 impl Verdicts {
-    /// How many records it is about.
+    /// Validates the range, and returns the number of offsets in it.
     ///
     /// # Errors
-    /// `InvalidRequest` if it is malformed.
-    pub(crate) fn count(&self) -> Result<i64> {
+    /// `InvalidRequest` if the range is empty or overflows, or if its types are unknown or of the
+    /// wrong number.
+    pub(crate) fn count/*>record_count*/(&self) -> Result<i64> {
         let span = self.last.0.checked_sub(self.first.0);
         let count = span.and_then(|span| span.checked_add(1)).filter(|n| *n > 0);
         let count = count.ok_or(Error::InvalidRequest)?;
-        let types = i64::try_from(self.types.len()).unwrap_or(i64::MAX);
-        if types != 1 && types != count || self.types.iter().any(|t| !(0..=4).contains(t)) {
+        let type_count = i64::try_from(self.types.len()).unwrap_or(i64::MAX);
+        let is_valid = |ack_type: &i8| matches!(*ack_type, GAP | ACCEPT | RELEASE | REJECT | RENEW);
+        if type_count != 1 && type_count != count || !self.types.iter().all(is_valid) {
             return Err(Error::InvalidRequest);
         }
         Ok(count)
@@ -172,18 +207,20 @@ impl Verdicts {
 }
 
 impl Key {
-    /// By which Kafka finds the coordinator: the topic's id in the alphabet of URLs.
+    /// Returns the key by which Kafka finds the share coordinator: `group:topic id:partition`, with
+    /// the id in URL-safe Base64.
     pub fn coordinator_key(&self) -> String {
         format!("{}:{}:{}", self.group, base64(self.topic), self.partition)
     }
 }
 
-/// 22 characters, without padding (RFC 4648, section 5).
+/// Encodes a topic id as 22 characters of URL-safe Base64, without padding (RFC 4648, section 5).
 fn base64(id: TopicId) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let bits = u128::from_be_bytes(id.0);
     let digit = |index: u32| {
-        // The last digit has two bits of the id, and four of nothing.
+        // Each digit has 6 of the 128 bits, highest first. The last has the remaining 2, followed
+        // by 4 zeros.
         let digit = match index {
             21 => (bits & 0x3) << 4,
             _ => bits >> (122 - index * 6) & 0x3f,
@@ -195,6 +232,7 @@ fn base64(id: TopicId) -> String {
 }
 
 impl Request {
+    /// Returns the group and the partition that the request concerns.
     pub(crate) fn key(&self) -> &Key {
         match self {
             Request::Begin { key, .. }
@@ -209,7 +247,9 @@ impl Request {
         }
     }
 
-    pub(crate) fn only_reads(&self) -> bool {
+    /// Returns whether the request never appends a record. That includes acquiring, because locks
+    /// are not stored.
+    pub(crate) fn only_reads/*>is_read_only*/(&self) -> bool {
         matches!(
             self,
             Request::Next(_) | Request::Acquire(_) | Request::Read(_)

@@ -1,4 +1,4 @@
-//! What a member of a group of Kafka Streams says, and what it is told.
+//! The heartbeats and the descriptions of Kafka Streams groups (KIP-1071).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,84 +7,87 @@ use corelog_wire::kafka::{Array, StreamsTaskIds};
 use super::groups::Client;
 use super::topology::{InternalTopic, Topology};
 
-/// A part of the topology, for one partition of its input.
-pub type Task = (String, i32);
+/// A Kafka Streams task: the id of a subtopology, and one partition of its input.
+pub type Task/*>StreamsTask*/ = (String, i32);
 
-/// What a member works on, or is to work on.
+/// The Kafka Streams tasks of one member, by role.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Tasks {
-    /// It processes the input.
+pub struct Tasks/*>TaskAssignment*/ {
+    /// The tasks whose input the member processes.
     pub active: BTreeSet<Task>,
-    /// It keeps a copy of the state.
+    /// The tasks whose state the member replicates.
     pub standby: BTreeSet<Task>,
-    /// It restores the state, to become active.
+    /// The tasks whose state the member restores, in order to become active for them.
     pub warmup: BTreeSet<Task>,
 }
 
-/// Where a program answers queries of its state: host and port.
-pub type Endpoint = (String, u16);
+/// The host and the port at which a Kafka Streams instance serves interactive queries.
+pub type Endpoint/*>QueryEndpoint*/ = (String, u16);
 
-/// A heartbeat. What is None has not changed.
+/// A StreamsGroupHeartbeat request. An optional field is `None` if it has not changed.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct StreamsHeartbeat {
     pub group: String,
     pub client: Client,
-    /// Made by the member.
+    /// The member id, which the client generates.
     pub member: String,
-    /// 0 joins, -1 leaves, -2 leaves as a static member that comes back.
+    /// The member epoch. 0 joins, -1 leaves, and -2 leaves as a static member that will return.
     pub epoch: i32,
-    /// Of the endpoints that the member knows.
+    /// The epoch of the endpoint information that the member has.
     pub endpoints_epoch: i32,
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
     pub rack: Option<String>,
-    pub rebalance_ms: Option<i32>,
-    /// Only said by a member that joins.
+    pub rebalance_ms/*>rebalance_timeout_ms*/: Option<i32>,
+    /// The application's topology. Only a joining member sends it.
     pub topology: Option<Topology>,
-    /// What the member has.
+    /// The tasks that the member currently owns.
     pub owned: Option<Tasks>,
-    /// The program that the member is a thread of.
+    /// The id of the process in which the member is a thread.
     pub process: Option<String>,
     pub endpoint: Option<Endpoint>,
     pub tags: Option<BTreeMap<String, String>>,
-    /// How far the state of tasks is restored: sums over their changelogs.
+    /// The progress of each task's state, as the sum of its changelog offsets.
     pub offsets: Option<BTreeMap<Task, i64>>,
+    /// The sum of the end offsets of each task's changelogs.
     pub end_offsets: Option<BTreeMap<Task, i64>>,
-    /// Every member of the group is to stop.
+    /// Whether the member requests that the whole application shut down.
     pub shutdown: bool,
 }
 
-/// The answer to a heartbeat.
+/// The reply to a heartbeat in a Kafka Streams group.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct StreamsBeat {
+pub struct StreamsBeat/*>StreamsHeartbeatResult*/ {
     pub member: String,
     pub epoch: i32,
-    /// None if they have not changed.
+    /// The tasks that are assigned to the member, or `None` if they have not changed.
     pub tasks: Option<Tasks>,
-    /// Each with a text for people.
+    /// The conditions that affect the member, each with a readable message.
     pub statuses: Vec<(Status, String)>,
+    /// The epoch of the group's endpoint information.
     pub endpoints_epoch: i32,
-    /// None if the member knows them.
+    /// The partitions that each endpoint serves, or `None` if the member has the current epoch.
     pub endpoints: Option<Vec<EndpointPartitions>>,
-    /// Topics that are to be made, with as many partitions as they need.
-    pub missing: Vec<InternalTopic>,
+    /// The internal topics that the caller must create, with the partition counts that they need.
+    pub missing/*>missing_topics*/: Vec<InternalTopic>,
 }
 
-/// Why a group does not work, or not with all of its members.
+/// A condition that keeps a Kafka Streams group, or one of its members, from working.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Status {
+pub enum Status/*>StreamsCondition*/ {
     /// The member has an older topology than the group.
     StaleTopology,
-    MissingSources,
-    /// Topics that belong together have different numbers of partitions.
-    WronglyPartitioned,
-    MissingInternal,
-    /// A member has asked for every member to stop.
+    MissingSources/*>MissingSourceTopics*/,
+    /// The partition counts do not fit the topology, as when copartitioned topics differ.
+    WronglyPartitioned/*>IncorrectlyPartitioned*/,
+    MissingInternal/*>MissingInternalTopics*/,
+    /// A member has requested that the whole application shut down.
     Shutdown,
     /// A new group waits for more members.
-    Delayed,
+    Delayed/*>AssignmentDelayed*/,
 }
 
-/// What one member can answer queries about: partitions of topics that its tasks read.
+/// The input partitions, by topic, for which one member's endpoint can serve interactive queries.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EndpointPartitions {
     pub endpoint: Endpoint,
@@ -92,21 +95,23 @@ pub struct EndpointPartitions {
     pub standby: BTreeMap<String, Vec<i32>>,
 }
 
-/// A group of Kafka Streams.
+/// The state, the topology and the members of a Kafka Streams group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedStreams {
+pub struct DescribedStreams/*>StreamsGroupDescription*/ {
     pub state: &'static str,
     pub epoch: i32,
+    /// The group epoch for which the target assignment was computed.
     pub assignment_epoch: i32,
-    /// With the partitions that there are.
+    /// The topology, with the actual partition counts of the internal topics that exist.
     pub topology: Option<Topology>,
-    /// All topics are there.
+    /// Whether all topics of the topology exist with suitable partition counts.
     pub ready: bool,
     pub members: Vec<DescribedStreamsMember>,
 }
 
+/// A member of a Kafka Streams group, with its current and target tasks.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedStreamsMember {
+pub struct DescribedStreamsMember/*>StreamsMemberDescription*/ {
     pub id: String,
     pub instance: Option<String>,
     pub rack: Option<String>,
@@ -116,20 +121,23 @@ pub struct DescribedStreamsMember {
     pub process: String,
     pub endpoint: Option<Endpoint>,
     pub tags: BTreeMap<String, String>,
+    /// The sum of each task's changelog offsets, as last reported.
     pub offsets: BTreeMap<Task, i64>,
+    /// The sum of the end offsets of each task's changelogs, as last reported.
     pub end_offsets: BTreeMap<Task, i64>,
     pub assigned: Tasks,
     pub target: Tasks,
 }
 
 impl Tasks {
-    /// Every task, whatever its role.
-    pub(crate) fn each(&self) -> impl Iterator<Item = &Task> {
-        let idle = self.standby.iter().chain(&self.warmup);
-        self.active.iter().chain(idle)
+    /// Returns every task, whatever its role.
+    pub(crate) fn each/*>iter*/(&self) -> impl Iterator<Item = &Task> {
+        let inactive = self.standby.iter().chain(&self.warmup);
+        self.active.iter().chain(inactive)
     }
 
-    pub(crate) fn holds(&self, task: &Task) -> bool {
+    /// Returns whether the task is assigned in any role.
+    pub(crate) fn holds/*>contains*/(&self, task: &Task) -> bool {
         [&self.active, &self.standby, &self.warmup]
             .iter()
             .any(|tasks| tasks.contains(task))
@@ -140,18 +148,19 @@ impl Tasks {
     }
 }
 
-/// The partitions of each part.
-pub(crate) fn by_part(tasks: &BTreeSet<Task>) -> BTreeMap<&str, Vec<i32>> {
-    let mut parts: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (part, partition) in tasks {
-        parts.entry(part).or_default().push(*partition);
+/// Groups the partitions of tasks by subtopology id.
+pub(crate) fn by_part/*>partitions_by_subtopology*/(tasks: &BTreeSet<Task>) -> BTreeMap<&str, Vec<i32>> {
+    let mut subtopologies: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (subtopology, partition) in tasks {
+        subtopologies.entry(subtopology).or_default().push(*partition);
     }
-    parts
+    subtopologies
 }
 
+/// Converts tasks to their form in Kafka's protocol, grouped by subtopology.
 pub fn task_ids(tasks: &BTreeSet<Task>) -> Array<'_, StreamsTaskIds<'_>> {
-    let parts = by_part(tasks).into_iter();
-    parts
+    let subtopologies = by_part(tasks).into_iter();
+    subtopologies
         .map(|(subtopology_id, partitions)| StreamsTaskIds {
             subtopology_id,
             partitions: partitions.into(),

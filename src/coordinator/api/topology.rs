@@ -1,61 +1,65 @@
-//! What an application of Kafka Streams reads and writes, as its members say it.
+//! The topology of a Kafka Streams application: the topics that it reads and writes.
 
 use std::collections::BTreeSet;
 
 use corelog_base::{ColdSort, CollectTree};
 use corelog_wire::kafka::{Array, KeyValue, StreamsSubtopology, StreamsTopicInfo, StreamsTopology};
 
-/// Topics that a topology names, and places in its copartition groups.
-const NAMES_MAX: usize = 10_000;
-/// Of the id of a part, of which each task has a copy. Kafka's client numbers them.
+/// The limit on a topology's size, counted in subtopologies, topic names, and copartition groups
+/// with their indexes.
+const NAMES_MAX/*>TOPOLOGY_ELEMENTS_MAX*/: usize = 10_000;
+/// The longest subtopology id. Each task holds a copy of it, and Kafka's client uses numbers.
 const ID_BYTES_MAX: usize = 100;
 
+/// The topology of a Kafka Streams application, as a joining member sends it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
     pub epoch: i32,
-    pub parts: Vec<Subtopology>,
+    pub parts/*>subtopologies*/: Vec<Subtopology>,
 }
 
-/// A part of the topology: what one task works on.
+/// A part of a Kafka Streams topology, which has one task per input partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Subtopology {
     pub id: String,
-    /// Topics of the user.
+    /// The user's topics that the subtopology reads.
     pub sources: Vec<String>,
-    /// Where its state is written to.
+    /// The topics to which its state is written.
     pub changelogs: Vec<InternalTopic>,
-    /// Topics between parts that it writes to.
-    pub sinks: Vec<String>,
-    /// Topics between parts that it reads.
-    pub repartitions: Vec<InternalTopic>,
-    pub copartitioned: Vec<Copartitioned>,
+    /// The repartition topics that it writes.
+    pub sinks/*>repartition_sinks*/: Vec<String>,
+    /// The repartition topics that it reads.
+    pub repartitions/*>repartition_sources*/: Vec<InternalTopic>,
+    pub copartitioned/*>copartition_groups*/: Vec<Copartitioned>,
 }
 
-/// Topics that need as many partitions as each other: places in lists of the part.
+/// A set of a subtopology's input topics that must have the same number of partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Copartitioned {
+pub struct Copartitioned/*>CopartitionGroup*/ {
+    /// Indexes into the subtopology's source topics.
     pub sources: Vec<i16>,
-    pub repartitions: Vec<i16>,
+    /// Indexes into the repartition topics that the subtopology reads.
+    pub repartitions/*>repartition_sources*/: Vec<i16>,
 }
 
-/// A topic of the application's own, which the broker makes.
+/// A changelog or repartition topic, which the broker creates for a Kafka Streams application.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct InternalTopic {
     pub name: String,
-    /// 0 if it follows from other topics.
+    /// The number of partitions, or 0 if it is derived from other topics.
     pub partitions: i32,
-    /// 0 for the broker's default.
-    pub replication: i16,
+    /// The replication factor, or 0 for the broker's default.
+    pub replication/*>replication_factor*/: i16,
     pub configs: Vec<(String, String)>,
 }
 
 impl Topology {
-    /// What an invalid topology lacks; None if nothing is wrong with it.
-    pub(crate) fn flaw(&self) -> Option<&'static str> {
+    /// Returns why the topology is invalid, or `None` if it is valid.
+    pub(crate) fn flaw/*>validation_error*/(&self) -> Option<&'static str> {
         if self.parts.iter().map(Subtopology::names).sum::<usize>() > NAMES_MAX {
             return Some("the topology names more than 10,000 topics");
         }
-        let mut ids: Vec<&String> = self.parts.iter().map(|part| &part.id).collect();
+        let mut ids: Vec<&String> = self.parts.iter().map(|subtopology| &subtopology.id).collect();
         ids.cold_sort();
         ids.dedup();
         if ids.len() < self.parts.len() {
@@ -64,25 +68,27 @@ impl Topology {
         self.parts.iter().find_map(Subtopology::flaw)
     }
 
-    /// Every topic that it works with.
+    /// Returns the names of all input and changelog topics.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
-        self.parts.iter().flat_map(|part| {
-            let own = part.changelogs.iter().map(|topic| &topic.name);
-            part.inputs().chain(own)
+        self.parts.iter().flat_map(|subtopology| {
+            let changelogs = subtopology.changelogs.iter().map(|topic| &topic.name);
+            subtopology.inputs().chain(changelogs)
         })
     }
 }
 
 impl Subtopology {
-    /// How much there is to look at: one for the part, and one per name or place in its lists.
-    fn names(&self) -> usize {
+    /// Returns the subtopology's size for the limit: one for itself, and one per topic, copartition
+    /// group and index.
+    fn names/*>element_count*/(&self) -> usize {
         let groups = self.copartitioned.iter();
-        let places = groups.map(|group| 1 + group.sources.len() + group.repartitions.len());
+        let indexes = groups.map(|group| 1 + group.sources.len() + group.repartitions.len());
         let internal = self.changelogs.len() + self.repartitions.len();
-        1 + self.sources.len() + self.sinks.len() + internal + places.sum::<usize>()
+        1 + self.sources.len() + self.sinks.len() + internal + indexes.sum::<usize>()
     }
 
-    fn flaw(&self) -> Option<&'static str> {
+    /// Returns why the subtopology is invalid, or `None` if it is valid.
+    fn flaw/*>validation_error*/(&self) -> Option<&'static str> {
         let groups = self.copartitioned.iter();
         let lists = groups.flat_map(|group| {
             [
@@ -90,15 +96,15 @@ impl Subtopology {
                 (&group.repartitions, self.repartitions.len()),
             ]
         });
-        let mut places = lists.flat_map(|(list, len)| list.iter().map(move |place| (*place, len)));
+        let mut indexes = lists.flat_map(|(list, len)| list.iter().map(move |index| (*index, len)));
         if self.id.len() > ID_BYTES_MAX {
             Some("the id of a subtopology is longer than 100 bytes")
         } else if self.changelogs.iter().any(|topic| topic.partitions != 0) {
-            Some("a changelog topic says how many partitions it has: that follows from the input")
+            Some("a changelog topic must not specify its partitions: they follow from the input")
         } else if self.repartitions.iter().any(|topic| topic.partitions < 0) {
-            Some("a repartition topic has less than no partitions")
-        } else if places
-            .any(|(place, len)| usize::try_from(place).map_or(true, |place| place >= len))
+            Some("a repartition topic has a negative number of partitions")
+        } else if indexes
+            .any(|(index, len)| usize::try_from(index).map_or(true, |index| index >= len))
         {
             Some("a copartition group names a topic that the subtopology does not read")
         } else {
@@ -106,54 +112,54 @@ impl Subtopology {
         }
     }
 
-    /// What it reads, of the user and of other parts.
+    /// Returns the names of the source and repartition topics that the subtopology reads.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &String> {
-        let between = self.repartitions.iter().map(|topic| &topic.name);
-        self.sources.iter().chain(between)
+        let repartitions = self.repartitions.iter().map(|topic| &topic.name);
+        self.sources.iter().chain(repartitions)
     }
 
-    /// The names in a copartition group, each once.
-    pub(crate) fn together<'a>(&'a self, group: &'a Copartitioned) -> BTreeSet<&'a String> {
-        let at = |place: &i16| usize::try_from(*place).ok();
+    /// Resolves the indexes of a copartition group to topic names.
+    pub(crate) fn together/*>copartitioned_topics*/<'a>(&'a self, group: &'a Copartitioned) -> BTreeSet<&'a String> {
+        let to_usize = |index: &i16| usize::try_from(*index).ok();
         let sources = group.sources.iter();
-        let sources = sources.filter_map(|place| self.sources.get(at(place)?));
-        let between = group.repartitions.iter();
-        let between = between.filter_map(|place| self.repartitions.get(at(place)?));
+        let sources = sources.filter_map(|index| self.sources.get(to_usize(index)?));
+        let repartitions = group.repartitions.iter();
+        let repartitions = repartitions.filter_map(|index| self.repartitions.get(to_usize(index)?));
         sources
-            .chain(between.map(|topic| &topic.name))
+            .chain(repartitions.map(|topic| &topic.name))
             .collect_tree()
     }
 }
 
 impl From<&StreamsTopology<'_>> for Topology {
     fn from(topology: &StreamsTopology<'_>) -> Self {
-        let parts = topology.subtopologies.iter();
+        let subtopologies = topology.subtopologies.iter();
         Self {
             epoch: topology.epoch,
-            parts: parts.map(|part| Subtopology::from(&part)).collect(),
+            parts: subtopologies.map(|subtopology| Subtopology::from(&subtopology)).collect(),
         }
     }
 }
 
 impl From<&StreamsSubtopology<'_>> for Subtopology {
-    fn from(part: &StreamsSubtopology<'_>) -> Self {
+    fn from(subtopology: &StreamsSubtopology<'_>) -> Self {
         let topics = |topics: &Array<'_, StreamsTopicInfo<'_>>| {
             topics
                 .iter()
                 .map(|topic| InternalTopic::from(&topic))
                 .collect()
         };
-        let groups = part.copartition_groups.iter();
+        let groups = subtopology.copartition_groups.iter();
         Self {
-            id: part.subtopology_id.to_owned(),
-            sources: part.source_topics.iter().map(str::to_owned).collect(),
-            changelogs: topics(&part.state_changelog_topics),
-            sinks: part
+            id: subtopology.subtopology_id.to_owned(),
+            sources: subtopology.source_topics.iter().map(str::to_owned).collect(),
+            changelogs: topics(&subtopology.state_changelog_topics),
+            sinks: subtopology
                 .repartition_sink_topics
                 .iter()
                 .map(str::to_owned)
                 .collect(),
-            repartitions: topics(&part.repartition_source_topics),
+            repartitions: topics(&subtopology.repartition_source_topics),
             copartitioned: groups
                 .map(|group| Copartitioned {
                     sources: group.source_topics.iter().collect(),

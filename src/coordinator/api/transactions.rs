@@ -1,4 +1,4 @@
-//! What doors ask of a transaction's coordinator, and what they get.
+//! The requests that listeners send to a transaction coordinator, and its replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,47 +6,51 @@ use corelog_base::{ProducerId, TimestampMs};
 
 use crate::{Producer, Result};
 
-/// Partitions by the names of their topics.
-pub type Partitions = BTreeMap<String, BTreeSet<i32>>;
+/// The partitions of a transaction, by topic name.
+pub type Partitions/*>TxnPartitionSet*/ = BTreeMap<String, BTreeSet<i32>>;
 
-/// How epochs and transactions go together.
+/// The transaction protocol, which determines when a producer's epoch is bumped.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Protocol {
+pub enum Protocol/*>TxnProtocol*/ {
     /// A producer keeps its epoch until it is fenced. Kafka's transaction versions 0 and 1.
     Classic,
     /// Each transaction has an epoch of its own (KIP-890). Kafka's transaction version 2.
-    Epochs,
+    Epochs/*>EpochPerTransaction*/,
 }
 
+/// A request to a transaction coordinator.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Request {
-    Init(Init),
-    Add(Add),
-    /// Whether partitions are in the open transaction.
+pub enum Request/*>TxnRequest*/ {
+    Init/*>InitProducer*/(Init),
+    Add/*>AddPartitions*/(Add),
+    /// Checks whether partitions are part of the open transaction.
     Verify(Verify),
+    /// Commits or aborts the transaction.
     End(End),
     List(List),
     Describe(Describe),
 }
 
+/// The reply of a transaction coordinator to a successful request.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Reply {
+pub enum Reply/*>TxnReply*/ {
     /// The id and the epoch to write with.
     Producer(Producer),
     Done,
-    /// In the order that was asked.
+    /// The outcome for each partition, in the order of the request.
     Partitions(Vec<Result<()>>),
     Listed(Vec<Listed>),
     Described(Described),
 }
 
 impl Request {
-    /// The leader of a partition asks this for a producer that writes there.
-    pub fn comes_from_leaders(&self) -> bool {
+    /// Returns whether a partition's leader may send this request on behalf of a producer.
+    pub fn comes_from_leaders/*>is_sent_by_leaders*/(&self) -> bool {
         matches!(self, Request::Add(_) | Request::Verify(_))
     }
 
-    pub(crate) fn only_reads(&self) -> bool {
+    /// Returns whether the request never appends a record.
+    pub(crate) fn only_reads/*>is_read_only*/(&self) -> bool {
         matches!(
             self,
             Request::Verify(_) | Request::List(_) | Request::Describe(_)
@@ -54,92 +58,100 @@ impl Request {
     }
 }
 
-/// InitProducerId: takes the transactional id over from whoever had it.
+/// An InitProducerId request, which takes over a transactional id and fences its previous producer.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Init {
-    pub id: String,
+pub struct Init/*>InitProducerParams*/ {
+    pub id/*>transactional_id*/: String,
+    /// The time after which the producer's open transactions are aborted.
     pub timeout_ms: i32,
-    /// What the producer has, if it goes on after an error (KIP-360).
+    /// The producer's current id and epoch, if it continues after an error (KIP-360).
     pub current: Option<Producer>,
-    /// An id that nobody has, to be used if one is needed.
-    pub fresh: ProducerId,
+    /// An unused producer id, for a new transactional id or an exhausted epoch.
+    pub fresh/*>spare_id*/: ProducerId,
 }
 
-/// AddPartitionsToTxn, or a first Produce under KIP-890.
+/// A request to add partitions to a transaction: AddPartitionsToTxn, or a first Produce under
+/// KIP-890.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Add {
-    pub id: String,
+pub struct Add/*>AddPartitionsParams*/ {
+    pub id/*>transactional_id*/: String,
     pub producer: Producer,
     pub protocol: Protocol,
     pub partitions: Partitions,
 }
 
+/// A request to check that partitions are part of a producer's open transaction.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Verify {
-    pub id: String,
+pub struct Verify/*>VerifyPartitionsParams*/ {
+    pub id/*>transactional_id*/: String,
     pub producer: Producer,
     pub partitions: Vec<(String, i32)>,
 }
 
-/// EndTxn.
+/// An EndTxn request, which commits or aborts a transaction.
 #[derive(Clone, PartialEq, Debug)]
-pub struct End {
-    pub id: String,
+pub struct End/*>EndTxnParams*/ {
+    pub id/*>transactional_id*/: String,
     pub producer: Producer,
     pub protocol: Protocol,
+    /// Whether to commit. Otherwise the transaction is aborted.
     pub committed: bool,
-    /// An id that nobody has, for an epoch that cannot grow any more.
-    pub fresh: Option<ProducerId>,
+    /// An unused producer id, in case the epoch is exhausted.
+    pub fresh/*>spare_id*/: Option<ProducerId>,
 }
 
+/// A request for the state of one transactional id.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Describe {
-    pub id: String,
+pub struct Describe/*>DescribeTxnParams*/ {
+    pub id/*>transactional_id*/: String,
 }
 
-/// Empty filters list everything.
+/// The filters of a ListTransactions request. An empty filter matches every transactional id.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct List {
-    /// Kafka's names of states.
+pub struct List/*>ListTxnsFilter*/ {
+    /// The states to list, by Kafka's names.
     pub states: Vec<String>,
     pub producers: Vec<ProducerId>,
-    /// Only those that are open for longer; None is any.
+    /// The duration that a transaction must have exceeded to be listed.
     pub open_for_ms: Option<i64>,
-    /// A regular expression that all of an id must match.
+    /// A regular expression that must match the whole transactional id.
     pub pattern: Option<String>,
 }
 
+/// One transactional id in the reply to ListTransactions.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listed {
-    pub id: String,
+pub struct Listed/*>TxnOverview*/ {
+    pub id/*>transactional_id*/: String,
     pub producer: ProducerId,
     pub state: &'static str,
 }
 
+/// The producer and the current transaction of a transactional id.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Described {
+pub struct Described/*>TxnDescription*/ {
     pub producer: Producer,
     pub state: &'static str,
     pub timeout_ms: i32,
-    /// -1 if none is open.
+    /// The start time of the transaction, or -1 if none is open.
     pub started: TimestampMs,
     pub partitions: Partitions,
 }
 
-/// Markers to be written, each until its partition has it or is gone.
+/// The commit or abort markers of a prepared transaction. Each is retried until its partition has
+/// it or is deleted.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Mark {
-    pub id: String,
+pub struct Mark/*>PendingMarkers*/ {
+    pub id/*>transactional_id*/: String,
     pub producer: Producer,
     pub protocol: Protocol,
     pub committed: bool,
     pub partitions: Partitions,
 }
 
-/// The markers of a transaction are in all its partitions.
+/// The report that a transaction's markers are in all its partitions.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Marked {
-    pub id: String,
-    /// As the mark had it.
+pub struct Marked/*>WrittenMarkers*/ {
+    pub id/*>transactional_id*/: String,
+    /// The producer id and epoch of the markers.
     pub producer: Producer,
 }

@@ -1,4 +1,4 @@
-//! The records of one partition that wait for their dead letters.
+//! The records of one share partition that wait to be written to the dead-letter topic.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,18 @@ use corelog_base::Offset;
 use super::{Cause, DeadLetter, DeadLetters, Key};
 use crate::ShareSettings;
 
-/// Letters of one try.
-const LETTERS_MAX: usize = 500;
+/// The most dead letters that one attempt writes.
+const LETTERS_MAX/*>LETTERS_PER_ATTEMPT_MAX*/: usize = 500;
 
+/// The records of a share partition whose dead letters are not written yet.
 #[derive(Default)]
-pub(super) struct Archiving {
-    /// How often each was delivered, and its cause. The cause is not stored, so it is unknown after a load.
+pub(super) struct Archiving/*>ArchivingRecords*/ {
+    /// The delivery count and the cause of each record, by offset. The cause is not stored, so it
+    /// is unknown after a load.
     records: BTreeMap<i64, (i16, Option<Cause>)>,
-    /// The offsets of the try that is under way.
-    sent: Vec<i64>,
+    /// The offsets of the attempt that is in progress.
+    sent/*>attempt_offsets*/: Vec<i64>,
+    /// The number of consecutive attempts that have written nothing.
     failures: u32,
 }
 
@@ -32,25 +35,27 @@ impl Archiving {
         self.records.is_empty()
     }
 
-    /// Offsets and how often they were delivered, ascending.
+    /// Returns the offset and the delivery count of each record, ascending.
     pub(super) fn iter(&self) -> impl Iterator<Item = (i64, i16)> {
         let records = self.records.iter();
         records.map(|(offset, (deliveries, _))| (*offset, *deliveries))
     }
 
-    /// The log has lost its records from `end` on. Other records will get these offsets.
-    pub(super) fn cut(&mut self, end: Offset) {
+    /// Drops the records from `end` on, which the log has lost. Other records will get these
+    /// offsets.
+    pub(super) fn cut/*>truncate*/(&mut self, end: Offset) {
         self.records.split_off(&end.0);
         self.sent.retain(|offset| *offset < end.0);
     }
 
-    /// Starts a try with the oldest records. None if there are none.
-    pub(super) fn send(&mut self, key: &Key, settings: &ShareSettings) -> Option<DeadLetters> {
+    /// Starts an attempt to write the oldest records. Returns their dead letters, or `None` if
+    /// there are none.
+    pub(super) fn send/*>begin_attempt*/(&mut self, key: &Key, settings: &ShareSettings) -> Option<DeadLetters> {
         let oldest = self.records.iter().take(LETTERS_MAX);
         let letters = oldest.map(|(offset, (deliveries, cause))| DeadLetter {
             offset: Offset(*offset),
             deliveries: *deliveries,
-            // Kafka concludes the same after a load.
+            // After a load, infer the cause from the delivery count, as Kafka does.
             cause: cause.unwrap_or(if *deliveries >= settings.deliveries_max {
                 Cause::DeliveryLimit
             } else {
@@ -66,8 +71,8 @@ impl Archiving {
         })
     }
 
-    /// The try is over, and has written its first `count` letters.
-    pub(super) fn written(&mut self, count: usize) {
+    /// Ends the current attempt, and removes its first `count` records, which were written.
+    pub(super) fn written/*>finish_attempt*/(&mut self, count: usize) {
         for offset in std::mem::take(&mut self.sent).iter().take(count) {
             self.records.remove(offset);
         }

@@ -1,4 +1,5 @@
-//! Records that are rejected or given up, in a group that has a dead-letter topic.
+//! Tests of records that are rejected or reach the delivery limit, in a group with a dead-letter
+//! topic.
 
 use std::time::Duration;
 
@@ -10,15 +11,15 @@ use super::*;
 
 const ALL: usize = usize::MAX;
 
-fn bench() -> Bench {
-    let mut bench = Bench::new();
-    bench.settings.shares.has_dead_letter_topic = true;
-    bench.settings.shares.deliveries_max = 2;
-    bench
+fn bench/*>harness_with_dead_letters*/() -> Bench {
+    let mut harness = Bench::new();
+    harness.settings.shares.has_dead_letter_topic = true;
+    harness.settings.shares.deliveries_max = 2;
+    harness
 }
 
-fn write(bench: &mut Bench, count: usize) -> Vec<(i64, i16, Cause)> {
-    let letters = bench.write(count).into_iter();
+fn write(harness: &mut Bench, count: usize) -> Vec<(i64, i16, Cause)> {
+    let letters = harness.write(count).into_iter();
     letters
         .map(|letter| (letter.offset.0, letter.deliveries, letter.cause))
         .collect()
@@ -26,111 +27,110 @@ fn write(bench: &mut Bench, count: usize) -> Vec<(i64, i16, Cause)> {
 
 #[test]
 fn only_rejected_records_are_written_and_the_start_waits_for_them() {
-    let mut bench = bench();
-    bench.acquire("a", 4, Mode::Records);
-    // A gap, and one each that is accepted, rejected and released.
-    bench.acknowledge("a", 0, 3, &[0, 1, 3, 2]).unwrap();
-    assert_eq!(bench.position(), (2, 0));
-    assert_eq!(bench.next(), Some(3));
-    assert_eq!(write(&mut bench, ALL), [(2, 1, Rejected)]);
-    assert_eq!(bench.position(), (3, 0));
-    assert_eq!(bench.writes, []);
+    let mut harness = bench();
+    harness.acquire("a", 4, Mode::Records);
+    harness.acknowledge("a", 0, 3, &[GAP, ACCEPT, REJECT, RELEASE]).unwrap();
+    assert_eq!(harness.position(), (2, 0));
+    assert_eq!(harness.next(), Some(3));
+    assert_eq!(write(&mut harness, ALL), [(2, 1, Rejected)]);
+    assert_eq!(harness.position(), (3, 0));
+    assert_eq!(harness.writes, []);
 }
 
 #[test]
 fn each_way_to_end_the_last_delivery_makes_a_dead_letter() {
-    let ways: [fn(&mut Bench); 3] = [
-        |bench| assert_eq!(bench.acknowledge("a", 0, 0, &[2]), Ok(Reply::Done)),
-        |bench| bench.release("a", Some(ConnectionId(1))),
-        |bench| bench.pass(Duration::from_secs(31)),
+    let endings: [fn(&mut Bench); 3] = [
+        |harness| assert_eq!(harness.acknowledge("a", 0, 0, &[RELEASE]), Ok(Reply::Done)),
+        |harness| harness.release("a", Some(ConnectionId(1))),
+        |harness| harness.pass(Duration::from_secs(31)),
     ];
-    for end in ways {
-        let mut bench = bench();
+    for end in endings {
+        let mut harness = bench();
         for count in 1..=2 {
-            assert_eq!(bench.writes, []);
-            assert_eq!(bench.acquire("a", 1, Mode::Records), [(0, 0, count)]);
-            end(&mut bench);
+            assert_eq!(harness.writes, []);
+            assert_eq!(harness.acquire("a", 1, Mode::Records), [(0, 0, count)]);
+            end(&mut harness);
         }
-        assert_eq!(write(&mut bench, ALL), [(0, 2, DeliveryLimit)]);
+        assert_eq!(write(&mut harness, ALL), [(0, 2, DeliveryLimit)]);
     }
 }
 
 #[test]
 fn the_next_coordinator_writes_what_is_not_stored_as_written() {
-    let mut bench = bench();
-    bench.acquire("a", 3, Mode::Records);
-    bench.acknowledge("a", 0, 2, &[3, 3, 2]).unwrap();
-    bench.acquire("a", 1, Mode::Records);
-    bench.release("a", None);
-    assert_eq!(write(&mut bench, 1), [(0, 1, Rejected)]);
-    bench.reload();
-    assert_eq!(bench.position(), (1, 0));
-    // The member got no answer, and acknowledges again.
-    assert_eq!(bench.acknowledge("a", 1, 1, &[3]), Ok(Reply::Done));
-    assert_eq!(bench.acquire("b", 1, Mode::Records), [(3, 3, 1)]);
+    let mut harness = bench();
+    harness.acquire("a", 3, Mode::Records);
+    harness.acknowledge("a", 0, 2, &[REJECT, REJECT, RELEASE]).unwrap();
+    harness.acquire("a", 1, Mode::Records);
+    harness.release("a", None);
+    assert_eq!(write(&mut harness, 1), [(0, 1, Rejected)]);
+    harness.reload();
+    assert_eq!(harness.position(), (1, 0));
+    // The member got no reply, and acknowledges again.
+    assert_eq!(harness.acknowledge("a", 1, 1, &[REJECT]), Ok(Reply::Done));
+    assert_eq!(harness.acquire("b", 1, Mode::Records), [(3, 3, 1)]);
     assert_eq!(
-        write(&mut bench, ALL),
+        write(&mut harness, ALL),
         [(1, 1, Rejected), (2, 2, DeliveryLimit)]
     );
-    bench.reload();
-    assert_eq!(bench.writes, []);
+    harness.reload();
+    assert_eq!(harness.writes, []);
 }
 
 #[test]
 fn a_failed_write_is_repeated_and_holds_new_records_back_at_the_bound() {
-    let mut bench = bench();
-    bench.settings.shares.records_max = 2;
-    bench.acquire("a", 9, Mode::Records);
-    bench.acknowledge("a", 0, 1, &[3]).unwrap();
+    let mut harness = bench();
+    harness.settings.shares.records_max = 2;
+    harness.acquire("a", 9, Mode::Records);
+    harness.acknowledge("a", 0, 1, &[REJECT]).unwrap();
     for failures in 0..3 {
-        assert_eq!(bench.writes[0].failures, failures);
-        bench.write(0);
-        assert_eq!(bench.next(), None);
-        assert_eq!(bench.writes, []);
-        bench.pass(Duration::from_secs(1));
+        assert_eq!(harness.writes[0].failures, failures);
+        harness.write(0);
+        assert_eq!(harness.next(), None);
+        assert_eq!(harness.writes, []);
+        harness.pass(Duration::from_secs(1));
     }
-    assert_eq!(bench.write(ALL).len(), 2);
-    assert_eq!(bench.next(), Some(2));
+    assert_eq!(harness.write(ALL).len(), 2);
+    assert_eq!(harness.next(), Some(2));
 }
 
 #[test]
 fn retention_of_the_source_drops_no_dead_letter() {
-    let mut bench = bench();
-    bench.acquire("a", 1, Mode::Records);
-    bench.acknowledge("a", 0, 0, &[3]).unwrap();
+    let mut harness = bench();
+    harness.acquire("a", 1, Mode::Records);
+    harness.acknowledge("a", 0, 0, &[REJECT]).unwrap();
     let next = Next {
         key: key(),
         log_start: Offset(8),
     };
-    bench.ask(Request::Next(next)).unwrap();
-    assert_eq!(bench.acquire("a", 1, Mode::Records), [(8, 8, 1)]);
-    bench.acknowledge("a", 8, 8, &[1]).unwrap();
-    bench.reload();
-    assert_eq!(bench.next(), Some(9));
-    assert_eq!(write(&mut bench, ALL), [(0, 1, Rejected)]);
-    assert_eq!(bench.position(), (9, 0));
+    harness.ask(Request::Next(next)).unwrap();
+    assert_eq!(harness.acquire("a", 1, Mode::Records), [(8, 8, 1)]);
+    harness.acknowledge("a", 8, 8, &[ACCEPT]).unwrap();
+    harness.reload();
+    assert_eq!(harness.next(), Some(9));
+    assert_eq!(write(&mut harness, ALL), [(0, 1, Rejected)]);
+    assert_eq!(harness.position(), (9, 0));
 }
 
 #[test]
 fn a_write_from_before_a_reset_ends_no_later_dead_letter() {
-    let mut bench = bench();
+    let mut harness = bench();
     for _ in 0..2 {
         let key = key();
         let start = Offset(0);
-        bench.ask(Request::Set { key, start }).unwrap();
-        bench.acquire("a", 1, Mode::Records);
-        bench.acknowledge("a", 0, 0, &[3]).unwrap();
+        harness.ask(Request::Set { key, start }).unwrap();
+        harness.acquire("a", 1, Mode::Records);
+        harness.acknowledge("a", 0, 0, &[REJECT]).unwrap();
     }
     for start in [0, 1] {
-        assert_eq!(bench.writes.len(), 1);
-        assert_eq!(write(&mut bench, ALL), [(0, 1, Rejected)]);
-        assert_eq!(bench.position().0, start);
+        assert_eq!(harness.writes.len(), 1);
+        assert_eq!(write(&mut harness, ALL), [(0, 1, Rejected)]);
+        assert_eq!(harness.position().0, start);
     }
 }
 
 #[test]
 fn partitions_take_turns() {
-    let mut bench = bench();
+    let mut harness = bench();
     for partition in 1..=6 {
         let key = Key { partition, ..key() };
         let member = "a".to_owned();
@@ -140,15 +140,15 @@ fn partitions_take_turns() {
             key: key.clone(),
             start: first,
         };
-        bench.ask(begin).unwrap();
-        // After a load, a member is believed that it holds a record.
-        bench.reload();
+        harness.ask(begin).unwrap();
+        // After a load, an acknowledgement is accepted without a lock.
+        harness.reload();
         let batches = vec![Verdicts {
             first,
             last,
-            types: vec![3],
+            types: vec![REJECT],
         }];
-        bench
+        harness
             .ask(Request::Acknowledge(Acknowledge {
                 key,
                 member,
@@ -156,14 +156,14 @@ fn partitions_take_turns() {
             }))
             .unwrap();
     }
-    let running = |bench: &Bench| {
-        bench
+    let running = |harness: &Bench| {
+        harness
             .writes
             .iter()
             .map(|w| w.key.partition)
             .collect::<Vec<_>>()
     };
-    assert_eq!(running(&bench), [1, 2, 3, 4]);
-    bench.write(0);
-    assert_eq!(running(&bench), [2, 3, 4, 5]);
+    assert_eq!(running(&harness), [1, 2, 3, 4]);
+    harness.write(0);
+    assert_eq!(running(&harness), [2, 3, 4, 5]);
 }

@@ -1,4 +1,4 @@
-//! One share group in one partition.
+//! The delivery state of one share group in one partition.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,46 +8,49 @@ use corelog_base::{Monotonic, Offset};
 use super::archiving::Archiving;
 use super::portion::{Portion, extend};
 use super::tenure::Tenure;
-use super::{Acquire, Acquired, Cause, ConnectionId, Mode, Position, Verdicts};
+use super::{Acquire, Acquired, Cause, ConnectionId, GAP, Mode, Position, REJECT, RELEASE, RENEW, Verdicts};
 use crate::{Error, Result, ShareSettings};
 
-/// A member's verdicts. By the last one it goes on with a record.
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
-const RENEW: i8 = 4;
-
-/// A record that is not done with.
-pub(super) struct Record {
-    /// How often it was delivered.
-    pub(super) count: i16,
-    pub(super) holder: Option<Holder>,
-    /// An earlier coordinator may have given it to somebody, and this one has given it to nobody.
-    pub(super) may_be_held: bool,
-    /// Who held it under an earlier leader, if nobody has got it since.
-    pub(super) former: Option<Holder>,
+/// A record that was delivered to a share group, and whose delivery is not complete.
+pub(super) struct Record/*>InFlightRecord*/ {
+    pub(super) count/*>delivery_count*/: i16,
+    /// The lock of the member that has acquired the record. `None` if the record is available.
+    pub(super) holder/*>lock*/: Option<Holder>,
+    /// Whether an earlier coordinator may have delivered the record, and this one has not yet.
+    pub(super) may_be_held/*>may_be_acquired*/: bool,
+    /// The lock from before a change of leader, if no member has acquired the record since.
+    pub(super) former/*>suspended_lock*/: Option<Holder>,
 }
 
+/// A member's time-limited lock on a record.
 #[derive(Clone)]
-pub(super) struct Holder {
+pub(super) struct Holder/*>AcquisitionLock*/ {
     member: Rc<str>,
-    /// Through which the member got it.
+    /// The connection through which the member acquired the record.
     connection: ConnectionId,
-    /// When it is free again.
-    until: Monotonic,
+    until/*>expires_at*/: Monotonic,
 }
 
-/// Records from `start` to `next` that are not in `open` are delivered no more.
-pub(super) struct Partition {
-    pub(super) start: i64,
-    pub(super) next: i64,
+/// The delivery state of one share group in one partition.
+///
+/// Records between the start offset and the end offset that are not `open` are never delivered
+/// again.
+pub(super) struct Partition/*>SharePartitionState*/ {
+    /// The offset below which no record is delivered again.
+    pub(super) start/*>start_offset*/: i64,
+    /// The first offset that was never delivered.
+    pub(super) next/*>end_offset*/: i64,
+    /// The records that are acquired or available for another delivery, by offset.
     pub(super) open: BTreeMap<i64, Record>,
-    /// All are before `next`, and some may be before `start`.
+    /// The records that wait for their dead letters. All are below the end offset, and some may be
+    /// below the start offset.
     pub(super) archiving: Archiving,
-    /// Where `next` was when this was loaded, if it was. An earlier coordinator may have given out records from there
-    /// on, and have answered for those before.
-    pub(super) restored: Option<i64>,
+    /// The end offset at the time of loading, if the state was loaded. An earlier coordinator may
+    /// have delivered records from there on, and may have completed those before.
+    pub(super) restored/*>restored_end*/: Option<i64>,
+    /// The sequence number of the last snapshot record.
     pub(super) snapshot_epoch: i32,
-    /// When its locks are looked at next.
+    /// The time at which the locks are next checked for expiry.
     pub(super) timer: Option<Monotonic>,
     pub(super) tenure: Tenure,
 }
@@ -66,24 +69,27 @@ impl Partition {
         }
     }
 
-    /// Records that are not done with.
-    pub(super) fn in_flight(&self) -> usize {
+    /// Returns the number of records whose delivery has begun and is not complete.
+    pub(super) fn in_flight/*>in_flight_count*/(&self) -> usize {
         self.open.len() + self.archiving.len()
     }
 
-    fn has_room(&self, settings: &ShareSettings) -> bool {
+    /// Returns whether the in-flight limit allows another record.
+    fn has_room/*>has_capacity*/(&self, settings: &ShareSettings) -> bool {
         u32::try_from(self.in_flight()).is_ok_and(|n| n < settings.records_max)
     }
 
-    pub(super) fn next(&self, settings: &ShareSettings) -> Option<Offset> {
-        let free = self.open.iter().find(|(_, record)| record.holder.is_none());
-        let free = free.map(|(offset, _)| *offset);
+    /// Returns the first offset that can be acquired, or `None` if no record is available and the
+    /// in-flight limit is reached.
+    pub(super) fn next/*>next_fetch_offset*/(&self, settings: &ShareSettings) -> Option<Offset> {
+        let available = self.open.iter().find(|(_, record)| record.holder.is_none());
+        let available = available.map(|(offset, _)| *offset);
         let fresh = self.has_room(settings).then_some(self.next);
-        free.or(fresh).map(Offset)
+        available.or(fresh).map(Offset)
     }
 
-    /// Records before `log_start` are gone. This is not stored: whoever reads after a crash finds it
-    /// out again.
+    /// Drops the records before `log_start`. This is not stored, because the first fetch after a
+    /// crash reports the log start again.
     pub(super) fn trim(&mut self, log_start: Offset) {
         if log_start.0 > self.start {
             self.open = self.open.split_off(&log_start.0);
@@ -93,10 +99,12 @@ impl Partition {
         }
     }
 
-    /// The log ends at `end`, before the record that is next: the group was set to start behind it,
-    /// or the log has lost its end. What will be written there was never delivered. True if that
-    /// changes anything; it does not if another reader was quicker to tell.
-    pub(super) fn cut(&mut self, read: Offset, end: Offset, settings: &ShareSettings) -> bool {
+    /// Moves the group back to the log's `end`, after a read at the offset `read` was out of range.
+    /// Either the group was set beyond the end, or the log has lost records. Records that get these
+    /// offsets later count as undelivered.
+    ///
+    /// Returns whether anything has changed. Nothing has if another reader reported this first.
+    pub(super) fn cut/*>truncate*/(&mut self, read: Offset, end: Offset, settings: &ShareSettings) -> bool {
         if read <= end || self.next(settings) != Some(read) {
             return false;
         }
@@ -107,63 +115,67 @@ impl Partition {
         true
     }
 
-    pub(super) fn advance(&mut self) {
+    /// Moves the start offset forward to the first open record, or to the end offset.
+    pub(super) fn advance/*>advance_start*/(&mut self) {
         let first = self.open.keys().next().copied();
         self.start = first.unwrap_or(self.next).max(self.start);
     }
 
-    /// Gives a member records of what was read. It ends with the first batch of which something is
-    /// left for the next read, so that nothing is passed over.
+    /// Locks available records among the batches that were read, and returns their ranges. Stops at
+    /// the first batch that it does not finish, so that no record is skipped.
     pub(super) fn acquire(
         &mut self,
-        asked: &Acquire,
+        request: &Acquire,
         settings: &ShareSettings,
         now: Monotonic,
     ) -> Vec<Acquired> {
         let mut acquired: Vec<Acquired> = Vec::new();
-        if asked.from.0 > self.next {
-            // The group has begun anew since `Next`: what lies before this read is not known.
+        if request.from.0 > self.next {
+            // The group was reset after this read began, so the records before the read are
+            // unknown.
             return acquired;
         }
-        let holder = Holder {
-            member: asked.member.as_str().into(),
-            connection: asked.connection,
+        let lock = Holder {
+            member: request.member.as_str().into(),
+            connection: request.connection,
             until: now + settings.lock,
         };
-        let mut left = usize::try_from(asked.records_max).unwrap_or(usize::MAX);
-        let mut portion = Portion::new();
-        let mut at = asked.from.0;
-        for batch in &asked.batches {
-            if left == 0 {
+        let mut remaining = usize::try_from(request.records_max).unwrap_or(usize::MAX);
+        let mut throttle = Portion::new();
+        let mut next_offset = request.from.0;
+        for batch in &request.batches {
+            if remaining == 0 {
                 break;
             }
             let first = batch.first.0;
             let last = batch.last.0;
-            // Compaction has removed what lies between two batches; a marker is for nobody.
-            self.forget(at, if batch.control { last } else { first - 1 });
-            at = last.saturating_add(1);
+            // Compaction has removed the offsets between two batches, and markers are never
+            // delivered.
+            self.forget(next_offset, if batch.control { last } else { first - 1 });
+            next_offset = last.saturating_add(1);
             if batch.control {
                 continue;
             }
-            let most = match asked.mode {
+            let limit = match request.mode {
                 Mode::Batches => usize::MAX,
-                Mode::Records => left,
+                Mode::Records => remaining,
             };
-            let taken = self.take((first, last), most, &mut portion, settings);
+            let taken = self.take(first, last, limit, &mut throttle, settings);
             for offset in &taken {
                 if let Some(record) = self.open.get_mut(offset) {
-                    // A last delivery that a new leader or coordinator has interrupted is repeated under its number.
+                    // If a new leader or coordinator has interrupted the last allowed delivery,
+                    // repeat it with the same count.
                     let is_interrupted = record.former.take().is_some() || record.may_be_held;
                     if !is_interrupted || record.count < settings.deliveries_max {
                         record.count = record.count.saturating_add(1);
                     }
-                    record.holder = Some(holder.clone());
+                    record.holder = Some(lock.clone());
                     record.may_be_held = false;
                     extend(&mut acquired, *offset, record.count);
                 }
             }
-            left = left.saturating_sub(taken.len());
-            if self.next <= last || portion.is_over {
+            remaining = remaining.saturating_sub(taken.len());
+            if self.next <= last || throttle.is_over {
                 break;
             }
         }
@@ -171,41 +183,43 @@ impl Partition {
         acquired
     }
 
-    /// Nobody gets records of a range that ends at `last`, but for those who hold some. The range
-    /// begins at `next` at the latest.
-    fn forget(&mut self, first: i64, last: i64) {
+    /// Marks the offsets from `first` through `last` as complete, except for locked records. The
+    /// range must begin at or before the end offset.
+    fn forget/*>skip_range*/(&mut self, first: i64, last: i64) {
         if first > last {
             return;
         }
-        let known = self.open.range(first..=last);
-        let free = known.filter(|(_, record)| record.holder.is_none());
-        for offset in free.map(|(offset, _)| *offset).collect::<Vec<_>>() {
+        let in_range = self.open.range(first..=last);
+        let available = in_range.filter(|(_, record)| record.holder.is_none());
+        for offset in available.map(|(offset, _)| *offset).collect::<Vec<_>>() {
             self.open.remove(&offset);
         }
         self.next = self.next.max(last.saturating_add(1));
     }
 
-    /// Free records of a batch; those that were never seen are seen now.
-    fn take(
+    /// Returns up to `limit` available offsets of the batch from `first` through `last`. Records
+    /// that were never delivered become in flight.
+    fn take/*>select_available*/(
         &mut self,
-        (first, last): (i64, i64),
-        most: usize,
-        portion: &mut Portion,
+        first: i64,
+        last: i64,
+        limit: usize,
+        throttle: &mut Portion,
         settings: &ShareSettings,
     ) -> Vec<i64> {
         let span = usize::try_from(last.saturating_sub(first)).unwrap_or(usize::MAX);
         let span = span.saturating_add(1);
         let from = first.max(self.start);
-        let known = self.open.range(from.min(last)..=last);
-        let free = known.filter(|(offset, record)| **offset >= from && record.holder.is_none());
-        let free = free.take(most);
-        let given = free.take_while(|(_, record)| portion.takes(record.count, span, settings));
-        let mut taken: Vec<i64> = given.map(|(offset, _)| *offset).collect();
+        let in_range = self.open.range(from.min(last)..=last);
+        let available = in_range.filter(|(offset, record)| **offset >= from && record.holder.is_none());
+        let available = available.take(limit);
+        let admitted = available.take_while(|(_, record)| throttle.takes(record.count, span, settings));
+        let mut taken: Vec<i64> = admitted.map(|(offset, _)| *offset).collect();
         while self.next <= last
-            && taken.len() < most
+            && taken.len() < limit
             && self.has_room(settings)
-            && !portion.is_over
-            && portion.takes(0, span, settings)
+            && !throttle.is_over
+            && throttle.takes(0, span, settings)
         {
             let fresh = Record {
                 count: 0,
@@ -220,13 +234,15 @@ impl Partition {
         taken
     }
 
-    /// Takes a member's verdicts, all or none. True if something is to be stored.
+    /// Applies a member's acknowledgements, either all or none. Returns whether the state must be
+    /// stored.
     ///
-    /// What is given out is not stored. So after a load, a member is believed that it holds what nobody else has got
-    /// since, or that it has told its verdict before.
+    /// Acquisitions are not stored. So after a load, a member may acknowledge records that no other
+    /// member has acquired since, or repeat an earlier acknowledgement.
     ///
     /// # Errors
-    /// `InvalidRecordState` if the member does not hold one of the records, `InvalidRequest`.
+    /// `InvalidRecordState` if the member does not hold one of the records. `InvalidRequest` if a
+    /// range is malformed.
     pub(super) fn acknowledge(
         &mut self,
         member: &str,
@@ -237,36 +253,38 @@ impl Partition {
         for batch in batches {
             batch.count()?;
         }
-        let before = (self.next, self.restored);
+        let saved_ends = (self.next, self.restored);
         for batch in batches {
             self.relock(member, batch);
-            // A lock that is to go on must be there.
-            let is_believed = !batch.types.contains(&RENEW);
-            if is_believed {
+            // Only a lock that exists can be renewed.
+            let trusts_member = !batch.types.contains(&RENEW);
+            if trusts_member {
                 self.reopen(batch, settings);
             }
-            if let Err(refusal) = self.check(member, batch, is_believed) {
-                // Otherwise the reopened records would count a delivery that nobody got.
-                self.open.split_off(&before.0);
-                (self.next, self.restored) = before;
-                return Err(refusal);
+            if let Err(error) = self.check(member, batch, trusts_member) {
+                // Roll back. Otherwise the reopened records would count a delivery that never
+                // happened.
+                self.open.split_off(&saved_ends.0);
+                (self.next, self.restored) = saved_ends;
+                return Err(error);
             }
         }
-        let mut stores = false;
+        let mut must_store = false;
         for batch in batches {
             let offsets: Vec<i64> = self.held(batch).map(|(offset, _)| *offset).collect();
             for offset in offsets {
-                let at = usize::try_from(offset - batch.first.0).unwrap_or(0);
-                let verdict = batch.types.get(at).or(batch.types.first());
-                stores |= self.decide(offset, verdict.copied().unwrap_or(0), settings, now);
+                let index = usize::try_from(offset - batch.first.0).unwrap_or(0);
+                let ack_type = batch.types.get(index).or(batch.types.first());
+                must_store |= self.decide(offset, ack_type.copied().unwrap_or(GAP), settings, now);
             }
         }
         self.advance();
-        Ok(stores)
+        Ok(must_store)
     }
 
-    /// Records that an earlier coordinator has given out, if this one has given out none of them.
-    fn reopen(&mut self, batch: &Verdicts, settings: &ShareSettings) {
+    /// Adds in-flight records through the end of `batch`, which an earlier coordinator may have
+    /// delivered. Does nothing once this coordinator has delivered new records.
+    fn reopen/*>reopen_unrecorded*/(&mut self, batch: &Verdicts, settings: &ShareSettings) {
         while self.restored == Some(self.next)
             && self.next <= batch.last.0
             && self.has_room(settings)
@@ -283,67 +301,72 @@ impl Partition {
         }
     }
 
-    fn held(&self, batch: &Verdicts) -> impl Iterator<Item = (&i64, &Record)> {
+    /// Returns the open records within an acknowledged range.
+    fn held/*>open_records_in*/(&self, batch: &Verdicts) -> impl Iterator<Item = (&i64, &Record)> {
         let from = batch.first.0.max(self.start);
         self.open
             .range(from..=batch.last.0.max(from))
             .filter(|(o, _)| **o <= batch.last.0)
     }
 
-    /// `is_believed`: what an earlier coordinator may have given to this member counts as held.
-    fn check(&self, member: &str, batch: &Verdicts, is_believed: bool) -> Result<()> {
+    /// Checks that the member holds every record of a range. If `trusts_member`, records that an
+    /// earlier coordinator may have delivered to it count as held.
+    fn check/*>check_ownership*/(&self, member: &str, batch: &Verdicts, trusts_member: bool) -> Result<()> {
         let count = batch.count()?;
-        let restored = self.restored.filter(|_| is_believed);
-        // What the log has lost meanwhile is decided already.
-        let lost = self.start.saturating_sub(batch.first.0).clamp(0, count);
-        let mut found = 0;
-        let mut open_before = 0;
+        let restored = self.restored.filter(|_| trusts_member);
+        // Offsets below the start offset are complete already, or were deleted from the log.
+        let below_start = self.start.saturating_sub(batch.first.0).clamp(0, count);
+        let mut owned = 0;
+        let mut restored_open = 0;
         for (offset, record) in self.held(batch) {
-            let holder = record.holder.as_ref();
-            let may_be_mine = is_believed && record.may_be_held;
-            let is_mine = holder.map_or(may_be_mine, |h| *h.member == *member);
-            if !is_mine {
+            let lock = record.holder.as_ref();
+            let may_be_owner = trusts_member && record.may_be_held;
+            let is_owner = lock.map_or(may_be_owner, |lock| *lock.member == *member);
+            if !is_owner {
                 return Err(Error::InvalidRecordState);
             }
-            found += 1;
-            open_before += i64::from(restored.is_some_and(|next| *offset < next));
+            owned += 1;
+            restored_open += i64::from(restored.is_some_and(|next| *offset < next));
         }
-        // Before the load, somebody may have got no answer to the verdict that has decided about them.
+        // Records that were complete at the load are accepted too. The reply to their
+        // acknowledgement may have been lost.
         let end = batch.last.0.saturating_add(1);
-        let before = restored.map_or(0, |next| {
-            let known = next.min(end).saturating_sub(batch.first.0.max(self.start));
-            known.max(0)
+        let restored_total = restored.map_or(0, |next| {
+            let overlap = next.min(end).saturating_sub(batch.first.0.max(self.start));
+            overlap.max(0)
         });
-        if found + before - open_before == count - lost {
+        if owned + restored_total - restored_open == count - below_start {
             Ok(())
         } else {
             Err(Error::InvalidRecordState)
         }
     }
 
-    fn decide(
+    /// Applies one acknowledgement type to a record. Returns whether the change must be stored.
+    fn decide/*>apply_acknowledgement*/(
         &mut self,
         offset: i64,
-        verdict: i8,
+        ack_type: i8,
         settings: &ShareSettings,
         now: Monotonic,
     ) -> bool {
-        match verdict {
+        match ack_type {
             RELEASE => self.free(offset, settings),
             REJECT => self.give_up(offset, Cause::Rejected, settings),
             RENEW => {
-                if let Some(holder) = self.open.get_mut(&offset).and_then(|r| r.holder.as_mut()) {
-                    holder.until = now + settings.lock;
+                if let Some(lock) = self.open.get_mut(&offset).and_then(|r| r.holder.as_mut()) {
+                    lock.until = now + settings.lock;
                 }
                 return false;
             }
+            // `ACCEPT` and `GAP` complete the delivery.
             _ => drop(self.open.remove(&offset)),
         }
         true
     }
 
-    /// The record is nobody's; one that was delivered too often is given up.
-    fn free(&mut self, offset: i64, settings: &ShareSettings) {
+    /// Unlocks a record for another delivery, or archives it if it has reached the delivery limit.
+    fn free/*>release_record*/(&mut self, offset: i64, settings: &ShareSettings) {
         let Some(record) = self.open.get_mut(&offset) else {
             return;
         };
@@ -353,7 +376,8 @@ impl Partition {
         }
     }
 
-    fn give_up(&mut self, offset: i64, cause: Cause, settings: &ShareSettings) {
+    /// Ends the delivery of a record, and queues its dead letter if the group has a topic for them.
+    fn give_up/*>archive*/(&mut self, offset: i64, cause: Cause, settings: &ShareSettings) {
         if let Some(record) = self.open.remove(&offset)
             && settings.has_dead_letter_topic
         {
@@ -361,22 +385,25 @@ impl Partition {
         }
     }
 
-    /// Frees what a member holds, or what of it came through one connection. True if it held anything. The delivery
-    /// counts, as in Kafka: the member may have died of one of these records.
-    pub(super) fn release(
+    /// Releases a member's records, or only those that it acquired through `connection`. Returns
+    /// whether there were any.
+    ///
+    /// The delivery counts, as in Kafka: one of these records may have crashed the member.
+    pub(super) fn release/*>release_member*/(
         &mut self,
         member: &str,
         connection: Option<ConnectionId>,
         settings: &ShareSettings,
     ) -> bool {
-        let is_gone = |holder: &Holder| {
-            *holder.member == *member && connection.is_none_or(|only| holder.connection == only)
+        let is_affected = |lock: &Holder| {
+            *lock.member == *member && connection.is_none_or(|only| lock.connection == only)
         };
-        self.free_all(is_gone, settings)
+        self.free_all(is_affected, settings)
     }
 
-    /// Others may have what is held. Until they do, the verdict of who had it counts.
-    pub(super) fn unlock(&mut self) {
+    /// Makes all locked records available, after a change of leader. A member may still acknowledge
+    /// its records until another one acquires them.
+    pub(super) fn unlock/*>suspend_locks*/(&mut self) {
         for record in self
             .open
             .values_mut()
@@ -386,46 +413,50 @@ impl Partition {
         }
     }
 
-    fn relock(&mut self, member: &str, batch: &Verdicts) {
+    /// Restores a member's suspended locks within a range that it acknowledges.
+    fn relock/*>restore_locks*/(&mut self, member: &str, batch: &Verdicts) {
         for (_, record) in self.open.range_mut(batch.first.0..=batch.last.0) {
-            if let Some(holder) = record.former.take_if(|former| *former.member == *member) {
-                record.holder = Some(holder);
+            if let Some(lock) = record.former.take_if(|former| *former.member == *member) {
+                record.holder = Some(lock);
             }
         }
     }
 
-    /// Members could not say anything for a while: they hold what they have for as long once more.
-    pub(super) fn renew(&mut self, now: Monotonic, settings: &ShareSettings) {
-        for holder in self.open.values_mut().filter_map(|r| r.holder.as_mut()) {
-            holder.until = now + settings.lock;
+    /// Restarts the duration of every lock, after a stall during which members could not
+    /// acknowledge.
+    pub(super) fn renew/*>renew_all_locks*/(&mut self, now: Monotonic, settings: &ShareSettings) {
+        for lock in self.open.values_mut().filter_map(|r| r.holder.as_mut()) {
+            lock.until = now + settings.lock;
         }
     }
 
-    /// Frees what was held for too long. True if there was any.
-    pub(super) fn expire(&mut self, now: Monotonic, settings: &ShareSettings) -> bool {
-        self.free_all(|holder| holder.until <= now, settings)
+    /// Releases the records whose locks have expired. Returns whether there were any.
+    pub(super) fn expire/*>expire_locks*/(&mut self, now: Monotonic, settings: &ShareSettings) -> bool {
+        self.free_all(|lock| lock.until <= now, settings)
     }
 
-    fn free_all(&mut self, is_over: impl Fn(&Holder) -> bool, settings: &ShareSettings) -> bool {
-        let held = self.open.iter();
-        let freed = held.filter(|(_, record)| record.holder.as_ref().is_some_and(&is_over));
-        let freed: Vec<i64> = freed.map(|(offset, _)| *offset).collect();
-        for offset in &freed {
+    /// Releases the records whose locks `should_release` selects. Returns whether there were any.
+    fn free_all/*>release_where*/(&mut self, should_release: impl Fn(&Holder) -> bool, settings: &ShareSettings) -> bool {
+        let records = self.open.iter();
+        let released = records.filter(|(_, record)| record.holder.as_ref().is_some_and(&should_release));
+        let released: Vec<i64> = released.map(|(offset, _)| *offset).collect();
+        for offset in &released {
             self.free(*offset, settings);
         }
         self.advance();
-        !freed.is_empty()
+        !released.is_empty()
     }
 
-    /// When the next record is free again.
-    pub(super) fn deadline(&self) -> Option<Monotonic> {
-        let holders = self
+    /// Returns when the earliest lock expires.
+    pub(super) fn deadline/*>next_lock_expiry*/(&self) -> Option<Monotonic> {
+        let locks = self
             .open
             .values()
             .filter_map(|record| record.holder.as_ref());
-        holders.map(|holder| holder.until).min()
+        locks.map(|lock| lock.until).min()
     }
 
+    /// Returns the group's progress. Records that wait for their dead letters count as incomplete.
     pub(super) fn position(&self) -> Position {
         let archiving = self.archiving.iter().next();
         let start = archiving.map_or(self.start, |(first, _)| first.min(self.start));
@@ -441,7 +472,7 @@ impl Partition {
         self.start
     }
 
-    /// How often a record was delivered; none if it is done with.
+    /// Returns a record's delivery count, or `None` if its delivery is complete.
     #[cfg(test)]
     pub(super) fn deliveries(&self, offset: i64) -> Option<i16> {
         match self.open.get(&offset) {

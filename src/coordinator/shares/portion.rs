@@ -1,21 +1,25 @@
-//! How many records one answer gives.
+//! Limits how many records are acquired together with ones that were often redelivered.
 //!
-//! A record that makes its consumer fail comes back each time with all that was fetched with it. So
-//! that the others are not given up with it, records that were delivered often go with others of
-//! their kind only: half of their batch, then a quarter, and the last time alone (KIP-1203).
+//! A record that crashes its consumer comes back with all records of the same fetch, which would
+//! reach the delivery limit with it. So records that were delivered often are sent only with others
+//! like them: half of their batch, then a quarter, and alone the last time (KIP-1203).
 
 use corelog_base::Offset;
 
 use super::Acquired;
 use crate::ShareSettings;
 
-/// What is given so far.
-pub(super) struct Portion {
+/// The lowest delivery count at which a record is throttled.
+const THROTTLED_DELIVERIES_MIN: i16 = 2;
+
+/// Limits the records of one acquisition by how often they were delivered before.
+pub(super) struct Portion/*>RedeliveryThrottle*/ {
+    /// The number of records that were admitted.
     count: usize,
-    /// What the answer may hold for the sake of the records that it has; none before the first.
-    most: Option<usize>,
-    /// The next record must go with another answer.
-    pub(super) is_over: bool,
+    /// The limit that the admitted records impose. `None` before the first.
+    most/*>limit*/: Option<usize>,
+    /// Whether a record was refused, and must wait for another acquisition.
+    pub(super) is_over/*>is_closed*/: bool,
 }
 
 impl Portion {
@@ -27,22 +31,23 @@ impl Portion {
         }
     }
 
-    /// Whether a record that was delivered `deliveries` times goes with the others. `span` is the
-    /// number of offsets in its batch.
-    pub(super) fn takes(&mut self, deliveries: i16, span: usize, settings: &ShareSettings) -> bool {
-        let most = most(deliveries, span, settings.deliveries_max);
-        let fits = self.count < most && self.most.is_none_or(|known| known == most);
+    /// Admits a record that was delivered `deliveries` times, if it may be sent with those before
+    /// it. `span` is the number of offsets in its batch.
+    pub(super) fn takes/*>try_admit*/(&mut self, deliveries: i16, span: usize, settings: &ShareSettings) -> bool {
+        let limit = most(deliveries, span, settings.deliveries_max);
+        let fits = self.count < limit && self.most.is_none_or(|current| current == limit);
         if fits {
             self.count += 1;
-            self.most = Some(most);
+            self.most = Some(limit);
         }
         self.is_over |= !fits;
         fits
     }
 }
 
-/// Adds a record to those that an answer gives.
-pub(super) fn extend(acquired: &mut Vec<Acquired>, offset: i64, count: i16) {
+/// Adds an offset to the acquired ranges. Extends the last range if it is adjacent and has the same
+/// delivery count.
+pub(super) fn extend/*>push_acquired*/(acquired: &mut Vec<Acquired>, offset: i64, count: i16) {
     match acquired.last_mut() {
         Some(last) if last.last.0 + 1 == offset && last.count == count => {
             last.last = Offset(offset)
@@ -55,15 +60,18 @@ pub(super) fn extend(acquired: &mut Vec<Acquired>, offset: i64, count: i16) {
     }
 }
 
-fn most(deliveries: i16, span: usize, deliveries_max: i16) -> usize {
-    let often = (deliveries_max / 2 + deliveries_max % 2).max(2);
-    if deliveries < often {
+/// Returns how many records may be acquired together if they were delivered `deliveries` times, and
+/// their batch has `span` offsets.
+fn most/*>acquisition_limit*/(deliveries: i16, span: usize, deliveries_max: i16) -> usize {
+    // Throttling begins at half of the delivery limit, rounded up.
+    let threshold = (deliveries_max / 2 + deliveries_max % 2).max(THROTTLED_DELIVERIES_MIN);
+    if deliveries < threshold {
         return usize::MAX;
     }
     if deliveries.saturating_add(1) >= deliveries_max {
         return 1;
     }
-    let halvings = u32::from((deliveries - often).unsigned_abs()) + 1;
+    let halvings = u32::from((deliveries - threshold).unsigned_abs()) + 1;
     span.checked_shr(halvings).unwrap_or(0).max(1)
 }
 
@@ -72,11 +80,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fewer_each_time() {
-        let all = |max| (0..max).map(move |n| most(n, 100, max).min(100));
-        assert!(all(5).eq([100, 100, 100, 50, 1]));
-        assert!(all(8).eq([100, 100, 100, 100, 50, 25, 12, 1]));
-        assert!(all(3).eq([100, 100, 1]));
-        assert!(all(2).eq([100, 100]));
+    fn fewer_each_time/*>the_limit_shrinks_with_each_redelivery*/() {
+        let limits = |max| (0..max).map(move |n| most(n, 100, max).min(100));
+        assert!(limits(5).eq([100, 100, 100, 50, 1]));
+        assert!(limits(8).eq([100, 100, 100, 100, 50, 25, 12, 1]));
+        assert!(limits(3).eq([100, 100, 1]));
+        assert!(limits(2).eq([100, 100]));
     }
 }

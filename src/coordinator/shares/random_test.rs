@@ -1,6 +1,6 @@
-//! Random lives of a share group in a partition: whatever its members, the log and the clock do,
-//! each record is with one member at a time, and comes again until it is done with. What the
-//! coordinator has stored tells another one the same, also as compaction leaves it.
+//! A randomized test of a share partition against a model. Each record has one member at a time,
+//! and is delivered again until it is complete. The stored records restore the same state, also
+//! after compaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,28 +14,29 @@ use crate::{Error, Stored};
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const CONNECTIONS: u64 = 2;
 
-/// What is true of a record.
+/// The expected state of a record.
 #[derive(Clone, Default, Debug)]
-struct Record {
+struct Record/*>ModelRecord*/ {
     is_done: bool,
-    /// It was rejected or given up.
+    /// Whether the record was rejected or has reached the delivery limit.
     is_dead: bool,
     count: i16,
-    /// Member, connection, and until when.
+    /// The member, the connection and the expiry of the record's lock.
     holder: Option<(&'static str, ConnectionId, Monotonic)>,
 }
 
-/// What a member has read and not asked for yet.
-struct Read {
+/// Batches that a member has read and not yet acquired.
+struct Read/*>PendingRead*/ {
     member: &'static str,
     connection: ConnectionId,
     from: i64,
     batches: Vec<Batch>,
 }
 
+/// A coordinator, with a model of the log and of each record's delivery.
 struct World {
     random: Random,
-    bench: Bench,
+    bench/*>harness*/: Bench,
     batches: Vec<Batch>,
     log_start: i64,
     log_end: i64,
@@ -43,19 +44,20 @@ struct World {
     reads: Vec<Read>,
     /// The offsets whose dead letters were written.
     written: BTreeSet<i64>,
-    /// The coordinator has been loaded. It believes members that say what they have from an earlier one.
+    /// Whether the coordinator was reloaded. It then accepts acknowledgements of records that an
+    /// earlier one may have delivered.
     is_loaded: bool,
 }
 
 impl World {
     fn new(seed: u64) -> Self {
-        let mut bench = Bench::new();
-        bench.settings.shares.records_max = 12;
-        bench.settings.shares.deliveries_max = 3;
-        bench.settings.shares.has_dead_letter_topic = seed.is_multiple_of(3);
+        let mut harness = Bench::new();
+        harness.settings.shares.records_max = 12;
+        harness.settings.shares.deliveries_max = 3;
+        harness.settings.shares.has_dead_letter_topic = seed.is_multiple_of(3);
         Self {
             random: Random::new(seed),
-            bench,
+            bench: harness,
             batches: Vec::new(),
             log_start: 0,
             log_end: 0,
@@ -78,8 +80,8 @@ impl World {
         ConnectionId(self.random.below(CONNECTIONS))
     }
 
-    /// A try to write dead letters ends, with some of them written.
-    fn write(&mut self, count: usize) {
+    /// Ends an attempt to write dead letters, with at most `count` of them written.
+    fn write/*>write_dead_letters*/(&mut self, count: usize) {
         let letters = self.bench.write(count).into_iter();
         self.written.extend(letters.map(|letter| letter.offset.0));
     }
@@ -97,8 +99,8 @@ impl World {
             80..84 => self.pass(),
             84..88 => self.release(),
             88..90 => {
-                let most = self.log_end - self.log_start + 1;
-                self.log_start += self.below(most.min(8));
+                let limit = self.log_end - self.log_start + 1;
+                self.log_start += self.below(limit.min(8));
                 let start = self.log_start;
                 self.batches.retain(|batch| batch.last.0 >= start);
             }
@@ -124,19 +126,19 @@ impl World {
         }
     }
 
-    /// A batch is gone for good; the last one stays.
+    /// Removes a random batch other than the last.
     fn compact(&mut self) {
         if self.batches.len() > 1 {
-            let at = self.below(self.batches.len() as i64 - 1);
-            self.batches.remove(usize::try_from(at).unwrap());
+            let index = self.below(self.batches.len() as i64 - 1);
+            self.batches.remove(usize::try_from(index).unwrap());
         }
     }
 
     fn read(&mut self) {
         let member = self.member();
         let connection = self.connection();
-        let most = 1 + self.below(5);
-        let read = self.read_as(member, connection, most);
+        let limit = 1 + self.below(5);
+        let read = self.read_as(member, connection, limit);
         self.reads.extend(read);
     }
 
@@ -144,57 +146,57 @@ impl World {
         &mut self,
         member: &'static str,
         connection: ConnectionId,
-        most: i64,
+        limit: i64,
     ) -> Option<Read> {
         let mut next = self.bench.next()?;
         if next < self.log_start {
-            let asked = Request::Next(Next {
+            let request = Request::Next(Next {
                 key: key(),
                 log_start: Offset(self.log_start),
             });
-            let Ok(Reply::Next(told)) = self.bench.ask(asked) else {
+            let Ok(Reply::Next(reported)) = self.bench.ask(request) else {
                 panic!("the group has begun");
             };
-            next = told?.0;
+            next = reported?.0;
         }
         assert!((self.log_start..=self.log_end).contains(&next), "{next}");
-        let found = self.batches.iter().filter(|batch| batch.last.0 >= next);
+        let batches = self.batches.iter().filter(|batch| batch.last.0 >= next);
         Some(Read {
             member,
             connection,
             from: next,
-            batches: found
-                .take(usize::try_from(most).unwrap())
+            batches: batches
+                .take(usize::try_from(limit).unwrap())
                 .copied()
                 .collect(),
         })
     }
 
-    /// Asks for what was read, now or a while ago.
+    /// Acquires the records of a random pending read, which may be outdated.
     fn acquire(&mut self) {
         if self.reads.is_empty() {
             return;
         }
-        let at = self.below(self.reads.len() as i64);
-        let read = self.reads.swap_remove(usize::try_from(at).unwrap());
+        let index = self.below(self.reads.len() as i64);
+        let read = self.reads.swap_remove(usize::try_from(index).unwrap());
         let mode = if self.random.chance(500) {
             Mode::Records
         } else {
             Mode::Batches
         };
-        let most = 1 + u32::try_from(self.below(9)).unwrap();
-        let given = self.acquire_of(read, most, mode);
-        assert!(mode == Mode::Batches || given <= most, "{given} of {most}");
+        let limit = 1 + u32::try_from(self.below(9)).unwrap();
+        let acquired = self.acquire_of(read, limit, mode);
+        assert!(mode == Mode::Batches || acquired <= limit, "{acquired} of {limit}");
     }
 
-    fn acquire_of(&mut self, read: Read, most: u32, mode: Mode) -> u32 {
+    fn acquire_of/*>acquire_read*/(&mut self, read: Read, limit: u32, mode: Mode) -> u32 {
         self.bench.connection = read.connection;
         let until = self.bench.now + self.bench.settings.shares.lock;
-        let given = self
+        let acquired = self
             .bench
-            .acquire_of(read.member, read.from, read.batches, most, mode);
-        let mut all = 0;
-        for (first, last, count) in given {
+            .acquire_of(read.member, read.from, read.batches, limit, mode);
+        let mut total = 0;
+        for (first, last, count) in acquired {
             for offset in first..=last {
                 let record = self.records.get_mut(&offset).expect("no marker is given");
                 assert!(!record.is_done, "{offset} is done with");
@@ -202,21 +204,21 @@ impl World {
                 record.count = (record.count + 1).min(3);
                 assert_eq!(record.count, count, "{offset}");
                 record.holder = Some((read.member, read.connection, until));
-                all += 1;
+                total += 1;
             }
         }
-        all
+        total
     }
 
     fn acknowledge(&mut self) {
         let member = self.member();
         let held = self.records.iter();
-        let mine = held.filter(|(_, r)| r.holder.is_some_and(|(of, ..)| of == member));
-        let held: Vec<i64> = mine.map(|(offset, _)| *offset).collect();
+        let owned = held.filter(|(_, r)| r.holder.is_some_and(|(owner, ..)| owner == member));
+        let held: Vec<i64> = owned.map(|(offset, _)| *offset).collect();
         if held.is_empty() {
             return;
         }
-        // Mostly what it holds, sometimes more.
+        // Usually acknowledge only records that the member holds, and sometimes more.
         let first = held[usize::try_from(self.below(held.len() as i64)).unwrap()];
         let mut last = first;
         while held.contains(&(last + 1)) && self.random.chance(800)
@@ -232,38 +234,38 @@ impl World {
         let start = self.bench.shares.partitions[&key()].first_open();
         let counts = (first..=last).filter(|offset| *offset >= start);
         let is_right = counts.clone().all(|offset| held.contains(&offset));
-        let told = self.bench.acknowledge(member, first, last, &types);
+        let reply = self.bench.acknowledge(member, first, last, &types);
         if !is_right {
-            assert_eq!(told, Err(Error::InvalidRecordState));
+            assert_eq!(reply, Err(Error::InvalidRecordState));
             return;
         }
-        assert_eq!(told, Ok(Reply::Done));
+        assert_eq!(reply, Ok(Reply::Done));
         let until = self.bench.now + self.bench.settings.shares.lock;
         for offset in counts {
-            let at = usize::try_from(offset - first).unwrap();
+            let index = usize::try_from(offset - first).unwrap();
             let record = self.records.get_mut(&offset).unwrap();
-            match types.get(at).unwrap_or(&types[0]) {
-                2 => record.free(),
-                4 => record.holder.as_mut().unwrap().2 = until,
-                verdict => {
+            match *types.get(index).unwrap_or(&types[0]) {
+                RELEASE => record.free(),
+                RENEW => record.holder.as_mut().unwrap().2 = until,
+                ack_type => {
                     record.is_done = true;
-                    record.is_dead = *verdict == 3;
+                    record.is_dead = ack_type == REJECT;
                     record.holder = None;
                 }
             }
         }
     }
 
-    fn verdict(&mut self) -> i8 {
+    fn verdict/*>random_ack_type*/(&mut self) -> i8 {
         i8::try_from(self.below(5)).unwrap()
     }
 
-    fn pass(&mut self) {
+    fn pass/*>advance_randomly*/(&mut self) {
         let by = self.random.below(25);
         self.pass_by(Duration::from_secs(by));
     }
 
-    fn pass_by(&mut self, by: Duration) {
+    fn pass_by/*>advance*/(&mut self, by: Duration) {
         self.bench.pass(by);
         for record in self.records.values_mut() {
             if record
@@ -283,15 +285,15 @@ impl World {
         for record in self.records.values_mut() {
             if record
                 .holder
-                .is_some_and(|(of, by, _)| of == member && only.is_none_or(|only| by == only))
+                .is_some_and(|(owner, by, _)| owner == member && only.is_none_or(|only| by == only))
             {
                 record.free();
             }
         }
     }
 
-    /// Somebody alters where the group starts.
-    fn set(&mut self) {
+    /// Resets the group's start to a random offset.
+    fn set/*>reset_start*/(&mut self) {
         let start = self.log_start + self.below(self.log_end - self.log_start + 1);
         let set = Request::Set {
             key: key(),
@@ -306,7 +308,7 @@ impl World {
         }
     }
 
-    /// Another coordinator goes on from the records. Nobody holds anything there.
+    /// Loads a new coordinator from the stored records, which drops all locks.
     fn reload(&mut self) {
         self.check();
         if self.random.chance(500) {
@@ -314,31 +316,31 @@ impl World {
         }
         self.bench.reload();
         self.is_loaded = true;
-        let here = self.there();
+        let in_log = self.there();
         let partition = &self.bench.shares.partitions[&key()];
         for (offset, record) in &mut self.records {
-            let told = partition.deliveries(*offset);
-            if here.contains(offset) {
-                assert_eq!(told.is_none(), record.is_done, "{offset}: {record:?}");
-                assert!(told.unwrap_or(0) <= record.count, "{offset}: {record:?}");
+            let deliveries = partition.deliveries(*offset);
+            if in_log.contains(offset) {
+                assert_eq!(deliveries.is_none(), record.is_done, "{offset}: {record:?}");
+                assert!(deliveries.unwrap_or(0) <= record.count, "{offset}: {record:?}");
             }
             *record = Record {
-                is_done: told.is_none(),
-                is_dead: record.is_dead && told.is_none(),
-                count: told.unwrap_or(0),
+                is_done: deliveries.is_none(),
+                is_dead: record.is_dead && deliveries.is_none(),
+                count: deliveries.unwrap_or(0),
                 holder: None,
             };
         }
     }
 
-    /// The records that the log still has.
-    fn there(&self) -> BTreeSet<i64> {
+    /// Returns the offsets of the records that the log still has.
+    fn there/*>offsets_in_log*/(&self) -> BTreeSet<i64> {
         let data = self.batches.iter().filter(|batch| !batch.control);
-        let all = data.flat_map(|batch| batch.first.0..=batch.last.0);
-        all.filter(|offset| *offset >= self.log_start).collect()
+        let offsets = data.flat_map(|batch| batch.first.0..=batch.last.0);
+        offsets.filter(|offset| *offset >= self.log_start).collect()
     }
 
-    /// Nothing is passed over, and nothing comes again that is done with.
+    /// Asserts that no record is skipped, and that no complete record is delivered again.
     fn check(&self) {
         let partition = &self.bench.shares.partitions[&key()];
         for offset in self.there() {
@@ -348,27 +350,28 @@ impl World {
         }
     }
 
-    /// Nobody holds anything any more: what is stored is all that is known.
-    fn compare(&mut self) {
+    /// Lets all locks expire, and asserts that the stored records then restore the whole state.
+    fn compare/*>check_replay*/(&mut self) {
         self.pass_by(self.bench.settings.shares.lock);
         self.check();
-        let mut whole = self.bench.replay(&self.bench.log);
-        let retold = self.bench.replay(&self.bench.retold(&mut whole));
-        let rest = self.bench.replay(&compacted(&self.bench.log));
-        let here = &self.bench.shares.partitions[&key()];
+        let mut from_log = self.bench.replay(&self.bench.log);
+        let from_snapshot = self.bench.replay(&self.bench.retold(&mut from_log));
+        let from_compacted = self.bench.replay(&compacted(&self.bench.log));
+        let live = &self.bench.shares.partitions[&key()];
         for offset in self.there() {
-            for other in [&whole, &rest, &retold] {
+            for other in [&from_log, &from_compacted, &from_snapshot] {
                 let other = &other.partitions[&key()];
                 assert_eq!(
                     other.deliveries(offset),
-                    here.deliveries(offset),
+                    live.deliveries(offset),
                     "{offset}"
                 );
             }
         }
     }
 
-    /// Each record that was rejected or given up has its dead letter in the end, if the group has a topic for them.
+    /// Asserts that each archived record eventually has its dead letter, if the group has a topic
+    /// for them.
     fn check_dead_letters(&mut self) {
         self.pass_by(Duration::from_secs(1));
         while !self.bench.writes.is_empty() {
@@ -382,7 +385,7 @@ impl World {
         assert_eq!(self.written.is_empty(), !has_topic);
     }
 
-    /// One member is left, and accepts all that it gets.
+    /// Lets one member acquire and accept all remaining records.
     fn drain(&mut self) {
         for _ in 0..=self.log_end {
             let read = self.read_as("a", ConnectionId(0), 100);
@@ -394,13 +397,13 @@ impl World {
             for (offset, record) in &mut self.records {
                 if record.holder.take().is_some() {
                     record.is_done = true;
-                    let told = self.bench.acknowledge("a", *offset, *offset, &[1]);
-                    assert_eq!(told, Ok(Reply::Done));
+                    let reply = self.bench.acknowledge("a", *offset, *offset, &[ACCEPT]);
+                    assert_eq!(reply, Ok(Reply::Done));
                 }
             }
         }
-        let there = self.there();
-        let left = there.iter().filter(|offset| !self.records[offset].is_done);
+        let in_log = self.there();
+        let left = in_log.iter().filter(|offset| !self.records[offset].is_done);
         assert_eq!(left.collect::<Vec<_>>(), [] as [&i64; 0]);
     }
 }
@@ -413,15 +416,15 @@ impl Record {
     }
 }
 
-/// The last record of each key.
+/// Returns the last record of each key.
 fn compacted(log: &[Stored]) -> Vec<Stored> {
     let last: BTreeMap<&[u8], usize> = log
         .iter()
         .enumerate()
-        .map(|(at, stored)| (&stored.key[..], at))
+        .map(|(index, stored)| (&stored.key[..], index))
         .collect();
     let kept: BTreeSet<usize> = last.into_values().collect();
-    kept.into_iter().map(|at| log[at].clone()).collect()
+    kept.into_iter().map(|index| log[index].clone()).collect()
 }
 
 fn check(seed: u64) {

@@ -1,4 +1,4 @@
-//! A share group's state in a partition as one record of the internal topic, and back.
+//! Converts the state of a share partition to one snapshot record, and back.
 
 use corelog_base::{Offset, TimestampMs};
 use corelog_wire::kafka::internal::{ShareSnapshotValue, ShareStateBatch};
@@ -8,12 +8,14 @@ use super::stored::{ARCHIVED, ARCHIVING, AVAILABLE, DONE, made, runs, snapshot_k
 use super::{Key, Position};
 use crate::Stored;
 
-/// Open records that are restored; far more than a group may have. Those beyond are delivered again.
-const RESTORED_MAX: usize = 100_000;
+/// The most in-flight records that are restored from a snapshot, far more than a group may have.
+/// Records beyond it are delivered again.
+const RESTORED_MAX/*>RESTORED_RECORDS_MAX*/: usize = 100_000;
 
 impl Partition {
-    /// The whole state, so that a compacted topic keeps all that counts.
-    pub(super) fn record(&mut self, key: &Key, wall: TimestampMs) -> Stored {
+    /// Increments the snapshot epoch, and encodes the whole state as one record. So compaction
+    /// needs to keep only the last.
+    pub(super) fn record/*>next_snapshot*/(&mut self, key: &Key, wall: TimestampMs) -> Stored {
         self.snapshot_epoch = self.snapshot_epoch.checked_add(1).unwrap_or(0);
         let Position { start, done } = self.position();
         let open = self.open.iter();
@@ -38,11 +40,12 @@ impl Partition {
         }
     }
 
-    pub(super) fn restore(value: &ShareSnapshotValue<'_>) -> Self {
+    /// Restores the state from a snapshot record, without any locks.
+    pub(super) fn restore/*>from_snapshot*/(value: &ShareSnapshotValue<'_>) -> Self {
         let mut partition = Self::new(Offset(value.start_offset));
         partition.snapshot_epoch = value.snapshot_epoch;
-        for run in value.state_batches.iter() {
-            if !partition.restore_run(&run) {
+        for batch in value.state_batches.iter() {
+            if !partition.restore_run(&batch) {
                 break;
             }
         }
@@ -51,16 +54,17 @@ impl Partition {
         partition
     }
 
-    /// False if there is no room for all of its records.
-    fn restore_run(&mut self, run: &ShareStateBatch) -> bool {
-        if !matches!(run.delivery_state, DONE | ARCHIVED) {
-            for offset in run.first_offset.max(self.start)..=run.last_offset {
+    /// Restores a range of records that share one state. Returns false if the limit on restored
+    /// records cuts it short.
+    fn restore_run/*>restore_state_batch*/(&mut self, batch: &ShareStateBatch) -> bool {
+        if !matches!(batch.delivery_state, DONE | ARCHIVED) {
+            for offset in batch.first_offset.max(self.start)..=batch.last_offset {
                 if self.in_flight() >= RESTORED_MAX {
                     self.next = offset;
                     return false;
                 }
-                let count = run.delivery_count;
-                if run.delivery_state == ARCHIVING {
+                let count = batch.delivery_count;
+                if batch.delivery_state == ARCHIVING {
                     self.archiving.add(offset, count, None);
                 } else {
                     let record = Record {
@@ -73,7 +77,7 @@ impl Partition {
                 }
             }
         }
-        self.next = self.next.max(run.last_offset.saturating_add(1));
+        self.next = self.next.max(batch.last_offset.saturating_add(1));
         true
     }
 }

@@ -1,4 +1,4 @@
-//! The share groups' places of one partition of `__share_group_state`.
+//! The share coordinator of one partition of `__share_group_state`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,124 +15,129 @@ use crate::{
     Replayed, Reply as AnyReply, Request as AnyRequest, Result, ShareSettings, Stored, Topics,
 };
 
-/// Groups in partitions; beyond it, new ones are refused.
-const PARTITIONS_MAX: usize = 100_000;
-/// After a try that has written no dead letter.
-const RETRY: Duration = Duration::from_secs(1);
+/// The most pairs of group and partition per coordinator. Further ones are refused.
+const PARTITIONS_MAX/*>SHARE_PARTITIONS_MAX*/: usize = 100_000;
+/// The delay after an attempt that has written no dead letter.
+const RETRY/*>DEAD_LETTER_RETRY_DELAY*/: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The coordinator of the share partitions that one partition of `__share_group_state` stores.
 #[derive(Default)]
-pub struct Shares {
+pub struct Shares/*>ShareCoordinator*/ {
     pub(super) partitions: BTreeMap<Key, Partition>,
-    /// When records are free again.
+    /// The times at which share partitions are checked for expired locks.
     timers: BTreeSet<(Monotonic, Key)>,
-    writes: Writes,
+    writes/*>dead_letter_queue*/: Writes,
 }
 
-/// What the group obeys whose place this is.
-fn settings(at: &At<'_>, key: &Key) -> ShareSettings {
-    at.topics.settings_of(&key.group, at.settings).shares
+/// Returns the settings of the share group in `key`.
+fn settings/*>share_settings*/(cx: &At<'_>, key: &Key) -> ShareSettings {
+    cx.topics.settings_of(&key.group, cx.settings).shares
 }
 
 impl Shares {
-    fn request(&mut self, at: &At<'_>, request: Request, out: &mut Vec<Stored>) -> Result<Reply> {
-        self.follow_leader(at, request.key());
+    /// Handles a request, and adds the records to append to `records`.
+    fn request/*>handle_request*/(&mut self, cx: &At<'_>, request: Request, records: &mut Vec<Stored>) -> Result<Reply> {
+        self.follow_leader(cx, request.key());
         match request {
             Request::Begin { key, start } => {
                 if !self.partitions.contains_key(&key) {
-                    self.begin(at, key, start, out)?;
+                    self.begin(cx, key, start, records)?;
                 }
                 Ok(Reply::Done)
             }
             Request::Set { key, start } => {
-                self.begin(at, key, start, out)?;
+                self.begin(cx, key, start, records)?;
                 Ok(Reply::Done)
             }
             Request::Next(Next { key, log_start }) => self.with(&key, |partition| {
                 partition.trim(log_start);
-                Ok(Reply::Next(partition.next(&settings(at, &key))))
+                Ok(Reply::Next(partition.next(&settings(cx, &key))))
             }),
             Request::Cut { key, read, end } => self.with(&key, |partition| {
-                if partition.cut(read, end, &settings(at, &key)) {
-                    out.push(partition.record(&key, at.wall));
+                if partition.cut(read, end, &settings(cx, &key)) {
+                    records.push(partition.record(&key, cx.wall));
                 }
                 Ok(Reply::Done)
             }),
-            Request::Acquire(asked) => {
-                let settings = &settings(at, &asked.key);
-                let reply = self.with(&asked.key, |partition| {
-                    Ok(Reply::Acquired(partition.acquire(&asked, settings, at.now)))
+            Request::Acquire(acquire) => {
+                let settings = &settings(cx, &acquire.key);
+                let reply = self.with(&acquire.key, |partition| {
+                    Ok(Reply::Acquired(partition.acquire(&acquire, settings, cx.now)))
                 });
-                self.wake(&asked.key, at.now);
+                self.wake(&acquire.key, cx.now);
                 reply
             }
-            Request::Acknowledge(asked) => self.acknowledge(at, &asked, out),
+            Request::Acknowledge(acquire) => self.acknowledge(cx, &acquire, records),
             Request::Release {
                 key,
                 member,
                 connection,
             } => {
                 let reply = self.with(&key, |partition| {
-                    if partition.release(&member, connection, &settings(at, &key)) {
-                        out.push(partition.record(&key, at.wall));
+                    if partition.release(&member, connection, &settings(cx, &key)) {
+                        records.push(partition.record(&key, cx.wall));
                     }
                     Ok(Reply::Done)
                 });
-                self.wake(&key, at.now);
+                self.wake(&key, cx.now);
                 reply
             }
             Request::Read(key) => {
                 self.with(&key, |partition| Ok(Reply::Position(partition.position())))
             }
             Request::Delete(key) => {
-                self.delete(&key, out);
+                self.delete(&key, records);
                 Ok(Reply::Done)
             }
         }
     }
 
-    fn follow_leader(&mut self, at: &At<'_>, key: &Key) {
-        let epoch = at
+    /// Suspends the locks of a share partition if its partition has a new leader.
+    fn follow_leader/*>check_leader_change*/(&mut self, cx: &At<'_>, key: &Key) {
+        let epoch = cx
             .topics
             .leader_epoch(key.topic, PartitionIndex(key.partition));
         if let Some(partition) = self.partitions.get_mut(key)
             && partition.tenure.hear(epoch)
         {
-            partition.tenure.begin(at.now, settings(at, key).lock);
+            partition.tenure.begin(cx.now, settings(cx, key).lock);
             partition.unlock();
         }
     }
 
+    /// Applies and stores a member's acknowledgements.
     fn acknowledge(
         &mut self,
-        at: &At<'_>,
-        asked: &Acknowledge,
-        out: &mut Vec<Stored>,
+        cx: &At<'_>,
+        request: &Acknowledge,
+        records: &mut Vec<Stored>,
     ) -> Result<Reply> {
         let Acknowledge {
             key,
             member,
             batches,
-        } = asked;
+        } = request;
         if !self.partitions.contains_key(key) {
             return Err(Error::InvalidRecordState);
         }
         let reply = self.with(key, |partition| {
-            match partition.acknowledge(member, batches, &settings(at, key), at.now) {
-                Ok(true) => out.push(partition.record(key, at.wall)),
+            match partition.acknowledge(member, batches, &settings(cx, key), cx.now) {
+                Ok(true) => records.push(partition.record(key, cx.wall)),
                 Ok(false) => {}
-                Err(Error::InvalidRecordState) if partition.tenure.is_young(at.now) => {
+                // The member may have lost its lock in a recent change of leader or coordinator.
+                Err(Error::InvalidRecordState) if partition.tenure.is_young(cx.now) => {
                     return Ok(Reply::Unknown);
                 }
                 Err(error) => return Err(error),
             }
             Ok(Reply::Done)
         });
-        self.wake(key, at.now);
+        self.wake(key, cx.now);
         reply
     }
 
-    fn with(
+    /// Runs `step` on a share partition, or replies `Unknown` if it does not exist.
+    fn with/*>with_partition*/(
         &mut self,
         key: &Key,
         step: impl FnOnce(&mut Partition) -> Result<Reply>,
@@ -143,12 +148,13 @@ impl Shares {
         }
     }
 
-    fn begin(
+    /// Creates or replaces a share partition so that it begins at `start`, and stores it.
+    fn begin/*>reset_partition*/(
         &mut self,
-        at: &At<'_>,
+        cx: &At<'_>,
         key: Key,
         start: corelog_base::Offset,
-        out: &mut Vec<Stored>,
+        records: &mut Vec<Stored>,
     ) -> Result<()> {
         if key.group.is_empty() {
             return Err(Error::InvalidGroupId);
@@ -157,23 +163,24 @@ impl Shares {
             return Err(Error::Unavailable);
         }
         let mut partition = Partition::new(start);
-        out.push(partition.record(&key, at.wall));
+        records.push(partition.record(&key, cx.wall));
         self.partitions.insert(key, partition);
         Ok(())
     }
 
-    fn delete(&mut self, key: &Key, out: &mut Vec<Stored>) {
+    /// Removes a share partition and emits its tombstone, if it exists.
+    fn delete(&mut self, key: &Key, records: &mut Vec<Stored>) {
         if self.partitions.remove(key).is_some() {
-            out.push(Stored {
+            records.push(Stored {
                 key: snapshot_key(key),
                 value: None,
             });
         }
     }
 
-    /// Every lock has a timer that is not later. One that is too early does no harm, so each partition
-    /// has one at a time. Dead letters are queued.
-    fn wake(&mut self, key: &Key, now: Monotonic) {
+    /// Queues a share partition's dead letters, and sets its timer no later than its earliest lock
+    /// expiry. An early timer is harmless, so one per partition is enough.
+    fn wake/*>schedule_work*/(&mut self, key: &Key, now: Monotonic) {
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
         };
@@ -190,48 +197,52 @@ impl Shares {
         }
     }
 
-    fn start_writes(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
-        while let Some(key) = self.writes.start(at.now) {
+    /// Starts the attempts to write dead letters that are due, up to the limit on concurrent ones.
+    fn start_writes/*>start_dead_letter_writes*/(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>) {
+        while let Some(key) = self.writes.start(cx.now) {
             let partition = self.partitions.get_mut(&key);
-            match partition.and_then(|p| p.archiving.send(&key, &settings(at, &key))) {
-                Some(letters) => out.push(Effect::DeadLetters(letters)),
+            match partition.and_then(|p| p.archiving.send(&key, &settings(cx, &key))) {
+                Some(letters) => effects.push(Effect::DeadLetters(letters)),
                 // The group was deleted or reset meanwhile.
                 None => self.writes.end(&key),
             }
         }
     }
 
-    fn end_write(&mut self, at: &At<'_>, key: &Key, count: usize, out: &mut Vec<Stored>) {
+    /// Stores that an attempt has written `count` dead letters, or schedules a retry if it has
+    /// written none.
+    fn end_write/*>finish_dead_letter_write*/(&mut self, cx: &At<'_>, key: &Key, count: usize, records: &mut Vec<Stored>) {
         self.writes.end(key);
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
         };
         partition.archiving.written(count);
         match count {
-            0 => self.writes.queue(key, at.now + RETRY),
-            _ => out.push(partition.record(key, at.wall)),
+            0 => self.writes.queue(key, cx.now + RETRY),
+            _ => records.push(partition.record(key, cx.wall)),
         }
-        self.wake(key, at.now);
+        self.wake(key, cx.now);
     }
 
-    fn tick(&mut self, at: &At<'_>, out: &mut Vec<Stored>) {
+    /// Releases the records whose locks have expired. After a late tick, renews the locks instead.
+    fn tick(&mut self, cx: &At<'_>, records: &mut Vec<Stored>) {
         while let Some((due, key)) = self.timers.first().cloned()
-            && due <= at.now
+            && due <= cx.now
         {
             self.timers.pop_first();
-            self.follow_leader(at, &key);
-            // The group may have begun anew since, with a timer of its own.
+            self.follow_leader(cx, &key);
+            // The group may have been reset since, and then has another timer.
             if let Some(partition) = self.partitions.get_mut(&key)
                 && partition.timer == Some(due)
             {
                 partition.timer = None;
-                let settings = &settings(at, &key);
-                if at.is_late(due) {
-                    partition.renew(at.now, settings);
-                } else if partition.expire(at.now, settings) {
-                    out.push(partition.record(&key, at.wall));
+                let settings = &settings(cx, &key);
+                if cx.is_late(due) {
+                    partition.renew(cx.now, settings);
+                } else if partition.expire(cx.now, settings) {
+                    records.push(partition.record(&key, cx.wall));
                 }
-                self.wake(&key, at.now);
+                self.wake(&key, cx.now);
             }
         }
     }
@@ -240,11 +251,11 @@ impl Shares {
 impl Coordinator for Shares {
     fn replay(
         &mut self,
-        _at: &At<'_>,
+        _cx: &At<'_>,
         record: &Replayed<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let ShareStateKey::Snapshot(key) = ShareStateKey::decode(record.key)? else {
-            // Updates between snapshots are not written here.
+            // This coordinator writes only snapshots, never Kafka's incremental updates.
             return Ok(());
         };
         let key = Key {
@@ -264,17 +275,17 @@ impl Coordinator for Shares {
 
     fn replay_marker(&mut self, _marker: &Marker) {}
 
-    fn loaded(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
+    fn loaded(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>) {
         for (key, partition) in &mut self.partitions {
-            partition.tenure.begin(at.now, settings(at, key).lock);
+            partition.tenure.begin(cx.now, settings(cx, key).lock);
             if !partition.archiving.is_empty() {
-                self.writes.queue(key, at.now);
+                self.writes.queue(key, cx.now);
             }
         }
-        self.start_writes(at, out);
+        self.start_writes(cx, effects);
     }
 
-    fn step(&mut self, at: &At<'_>, event: Event, out: &mut Vec<Effect>) {
+    fn step(&mut self, cx: &At<'_>, event: Event, effects: &mut Vec<Effect>) {
         let mut records = Vec::new();
         let mut reply = None;
         match event {
@@ -282,41 +293,41 @@ impl Coordinator for Shares {
                 token,
                 request: AnyRequest::Share(request),
             } => {
-                let told = self.request(at, request, &mut records);
-                let told = told.map(AnyReply::Share);
-                reply = Some(Effect::Reply { token, reply: told });
+                let result = self.request(cx, request, &mut records);
+                let result = result.map(AnyReply::Share);
+                reply = Some(Effect::Reply { token, reply: result });
             }
             Event::Request { token, .. } => {
-                let told = Err(Error::InvalidRequest);
-                reply = Some(Effect::Reply { token, reply: told });
+                let result = Err(Error::InvalidRequest);
+                reply = Some(Effect::Reply { token, reply: result });
             }
-            Event::Tick => self.tick(at, &mut records),
+            Event::Tick => self.tick(cx, &mut records),
             Event::DeadLettersWritten { key, count } => {
-                self.end_write(at, &key, count, &mut records)
+                self.end_write(cx, &key, count, &mut records)
             }
             Event::TopicsDeleted(topics) => {
-                let all = self.partitions.keys();
-                let gone = all.filter(|key| topics.contains(&key.topic)).cloned();
-                for key in gone.collect::<Vec<_>>() {
+                let keys = self.partitions.keys();
+                let deleted = keys.filter(|key| topics.contains(&key.topic)).cloned();
+                for key in deleted.collect::<Vec<_>>() {
                     self.delete(&key, &mut records);
                 }
             }
             _ => {}
         }
         if !records.is_empty() {
-            out.push(Effect::Append {
+            effects.push(Effect::Append {
                 records,
                 producer: None,
             });
         }
-        out.extend(reply);
-        self.start_writes(at, out);
+        effects.extend(reply);
+        self.start_writes(cx, effects);
     }
 
-    fn retell(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
-        let all = self.partitions.iter_mut();
-        out.push(Effect::Append {
-            records: all.map(|(key, known)| known.record(key, at.wall)).collect(),
+    fn retell(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>) {
+        let partitions = self.partitions.iter_mut();
+        effects.push(Effect::Append {
+            records: partitions.map(|(key, partition)| partition.record(key, cx.wall)).collect(),
             producer: None,
         });
     }

@@ -1,4 +1,4 @@
-//! How the state of a partition is stored.
+//! The keys and the state batches of the records in `__share_group_state`.
 
 use std::ops::Range;
 
@@ -7,37 +7,40 @@ use corelog_wire::kafka::internal::{ShareSnapshotKey, ShareStateBatch};
 
 use super::Key;
 
-/// The states of records, by Kafka's numbers.
+/// Kafka's delivery state of a record that can be acquired.
 pub(super) const AVAILABLE: i8 = 0;
-pub(super) const DONE: i8 = 2;
+/// Kafka's delivery state of a record that was accepted. It is written for every complete record.
+pub(super) const DONE/*>ACKNOWLEDGED*/: i8 = 2;
+/// Kafka's delivery state of a record that waits for its dead letter.
 pub(super) const ARCHIVING: i8 = 3;
+/// Kafka's delivery state of a record that was given up. It is read as complete.
 pub(super) const ARCHIVED: i8 = 4;
 
-/// All of these offsets in runs. `in_flight` has the offset, state and delivery count of those that are not done with,
-/// ascending.
-pub(super) fn runs(offsets: Range<i64>, in_flight: &[(i64, i8, i16)]) -> Vec<ShareStateBatch> {
-    let mut runs: Vec<ShareStateBatch> = Vec::new();
-    let mut at = offsets.start;
+/// Encodes `offsets` as ranges of equal state. `in_flight` has the offset, state and delivery count
+/// of each incomplete record, ascending. All other offsets are complete.
+pub(super) fn runs/*>state_batches*/(offsets: Range<i64>, in_flight: &[(i64, i8, i16)]) -> Vec<ShareStateBatch> {
+    let mut batches: Vec<ShareStateBatch> = Vec::new();
+    let mut next_offset = offsets.start;
     for &(offset, state, count) in in_flight {
-        if offset > at {
-            runs.push(run(at, offset - 1, DONE, 1));
+        if offset > next_offset {
+            batches.push(run(next_offset, offset - 1, DONE, 1));
         }
-        match runs.last_mut() {
+        match batches.last_mut() {
             Some(last) if (last.delivery_state, last.delivery_count) == (state, count) => {
                 last.last_offset = offset
             }
-            _ => runs.push(run(offset, offset, state, count)),
+            _ => batches.push(run(offset, offset, state, count)),
         }
-        at = offset + 1;
+        next_offset = offset + 1;
     }
-    if offsets.end > at {
-        runs.push(run(at, offsets.end - 1, DONE, 1));
+    if offsets.end > next_offset {
+        batches.push(run(next_offset, offsets.end - 1, DONE, 1));
     }
-    runs
+    batches
 }
 
-/// Records in one state, up to the last one.
-fn run(first: i64, last: i64, state: i8, count: i16) -> ShareStateBatch {
+/// Builds the state of the records from `first` through `last`.
+fn run/*>state_batch*/(first: i64, last: i64, state: i8, count: i16) -> ShareStateBatch {
     ShareStateBatch {
         first_offset: first,
         last_offset: last,
@@ -46,11 +49,12 @@ fn run(first: i64, last: i64, state: i8, count: i16) -> ShareStateBatch {
     }
 }
 
-/// What was encoded.
-pub(super) fn made(encoded: std::result::Result<Bytes, corelog_wire::Error>) -> Bytes {
-    encoded.expect("what a request could say can be stored")
+/// Unwraps an encoded key or value. Its fields come from requests, so their lengths fit.
+pub(super) fn made/*>expect_encoded*/(encoded: std::result::Result<Bytes, corelog_wire::Error>) -> Bytes {
+    encoded.expect("the fields of a request fit into a record")
 }
 
+/// Returns the key of a share partition's snapshot record.
 pub(super) fn snapshot_key(key: &Key) -> Bytes {
     let key = ShareSnapshotKey {
         group_id: &key.group,

@@ -1,36 +1,39 @@
-//! Locks last only as long as the leader and the coordinator under which they were given.
+//! Locks last only as long as the leader and the coordinator under which they were granted.
 //!
-//! A leader that dies releases nothing, and clients drop their verdicts when a leader changes. Without this rule, such
-//! records would wait for the end of their locks.
+//! A leader that dies releases nothing, and clients drop their acknowledgements when a leader
+//! changes. Without this rule, such records would wait until their locks expire.
 
 use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, Monotonic};
 
+/// Tracks the changes of leader and coordinator that end a share partition's locks.
 #[derive(Default)]
-pub(super) struct Tenure {
-    /// Of the partition's leader, as far as this coordinator has heard.
+pub(super) struct Tenure/*>LeaderTenure*/ {
+    /// The highest leader epoch of the partition that this coordinator has observed.
     epoch: Option<LeaderEpoch>,
-    /// Until then a member may count on a lock from before.
+    /// The time until which a member may still rely on a lock from before the last change.
     earlier_locks_end: Option<Monotonic>,
 }
 
 impl Tenure {
-    /// This coordinator has loaded, or has heard of a new leader.
-    pub(super) fn begin(&mut self, now: Monotonic, lock: Duration) {
-        self.earlier_locks_end = Some(now + lock);
+    /// Starts a grace period of one lock duration, after a load or a change of leader.
+    pub(super) fn begin(&mut self, now: Monotonic, lock_duration: Duration) {
+        self.earlier_locks_end = Some(now + lock_duration);
     }
 
-    /// True if this leader follows another one.
+    /// Records the partition's leader epoch. Returns whether it is higher than one that was
+    /// observed before.
     #[must_use]
-    pub(super) fn hear(&mut self, epoch: Option<LeaderEpoch>) -> bool {
+    pub(super) fn hear/*>observe_leader_epoch*/(&mut self, epoch: Option<LeaderEpoch>) -> bool {
         let is_new = self.epoch.is_some() && epoch > self.epoch;
         self.epoch = self.epoch.max(epoch);
         is_new
     }
 
-    /// Whether a member may have lost a lock through no fault of its own.
-    pub(super) fn is_young(&self, now: Monotonic) -> bool {
+    /// Returns whether a member may have lost an unexpired lock in a change of leader or
+    /// coordinator.
+    pub(super) fn is_young/*>is_in_grace_period*/(&self, now: Monotonic) -> bool {
         Some(now) < self.earlier_locks_end
     }
 }

@@ -1,5 +1,5 @@
-//! A coordinator of share groups with a clock of its own, for tests: what it stores is kept, and
-//! another one can be loaded from it.
+//! A test harness for the share coordinator. It has its own clock, and keeps the stored records so
+//! that another coordinator can load them.
 
 use std::time::Duration;
 
@@ -11,21 +11,22 @@ use crate::{
     Settings, Stored, Token, Topics,
 };
 
-pub(super) struct Bench {
+/// A share coordinator with a simulated host.
+pub(super) struct Bench/*>ShareHarness*/ {
     pub(super) shares: Shares,
     pub(super) settings: Settings,
     pub(super) now: Monotonic,
-    /// What it has stored.
+    /// The records that the coordinator has stored.
     pub(super) log: Vec<Stored>,
-    /// The tries to write dead letters that are under way.
+    /// The attempts to write dead letters that are in progress.
     pub(super) writes: Vec<DeadLetters>,
-    /// Through which members ask.
+    /// The connection through which members acquire records.
     pub(super) connection: ConnectionId,
     pub(super) leader: Leader,
 }
 
-/// No topics, and one leader epoch for every partition.
-pub(super) struct Leader(pub(super) i32);
+/// A cluster without topics, which reports one leader epoch for every partition.
+pub(super) struct Leader/*>FixedLeaderEpoch*/(pub(super) i32);
 
 impl Topics for Leader {
     fn named(&self, _: &str) -> Option<(TopicId, u32)> {
@@ -59,7 +60,7 @@ pub(super) fn key() -> Key {
     }
 }
 
-fn at<'a>(now: Monotonic, settings: &'a Settings, topics: &'a Leader) -> At<'a> {
+fn at/*>step_env*/<'a>(now: Monotonic, settings: &'a Settings, topics: &'a Leader) -> At<'a> {
     At {
         now,
         wall: TimestampMs(1),
@@ -71,9 +72,9 @@ fn at<'a>(now: Monotonic, settings: &'a Settings, topics: &'a Leader) -> At<'a> 
 }
 
 impl Bench {
-    /// A group that begins at offset 0.
+    /// Creates a harness with one group that starts at offset 0.
     pub(super) fn new() -> Self {
-        let mut bench = Self {
+        let mut harness = Self {
             shares: Shares::default(),
             settings: Settings::default(),
             now: Monotonic(1),
@@ -86,53 +87,53 @@ impl Bench {
             key: key(),
             start: Offset(0),
         };
-        assert_eq!(bench.ask(begin), Ok(Reply::Done));
-        bench
+        assert_eq!(harness.ask(begin), Ok(Reply::Done));
+        harness
     }
 
-    pub(super) fn event(&mut self, event: Event) -> Option<Result<Reply>> {
-        let mut out = Vec::new();
-        let at = at(self.now, &self.settings, &self.leader);
-        self.shares.step(&at, event, &mut out);
-        self.take(out)
+    pub(super) fn event/*>step*/(&mut self, event: Event) -> Option<Result<Reply>> {
+        let mut effects = Vec::new();
+        let cx = at(self.now, &self.settings, &self.leader);
+        self.shares.step(&cx, event, &mut effects);
+        self.take(effects)
     }
 
-    fn take(&mut self, out: Vec<Effect>) -> Option<Result<Reply>> {
-        let mut answer = None;
-        for effect in out {
+    fn take/*>apply_effects*/(&mut self, effects: Vec<Effect>) -> Option<Result<Reply>> {
+        let mut result = None;
+        for effect in effects {
             match effect {
                 Effect::Mark(_) => panic!("share groups write no markers"),
                 Effect::DeadLetters(letters) => self.writes.push(letters),
                 Effect::Append { records, .. } => self.log.extend(records),
                 Effect::Reply { reply, .. } => {
-                    answer = Some(reply.map(|reply| match reply {
+                    result = Some(reply.map(|reply| match reply {
                         AnyReply::Share(reply) => reply,
                         other => panic!("{other:?}"),
                     }));
                 }
             }
         }
-        answer
+        result
     }
 
-    pub(super) fn ask(&mut self, request: Request) -> Result<Reply> {
+    pub(super) fn ask/*>request*/(&mut self, request: Request) -> Result<Reply> {
         let request = AnyRequest::Share(request);
         let token = Token(1);
         self.event(Event::Request { token, request }).unwrap()
     }
 
-    /// Another coordinator, from what was stored.
+    /// Replaces the coordinator with one that is loaded from the stored records.
     pub(super) fn reload(&mut self) {
         self.shares = self.replay(&self.log);
         self.writes.clear();
-        let mut out = Vec::new();
+        let mut effects = Vec::new();
         self.shares
-            .loaded(&at(self.now, &self.settings, &self.leader), &mut out);
-        self.take(out);
+            .loaded(&at(self.now, &self.settings, &self.leader), &mut effects);
+        self.take(effects);
     }
 
-    /// Ends the oldest try, which writes at most `count` letters. Gives these letters.
-    pub(super) fn write(&mut self, count: usize) -> Vec<DeadLetter> {
+    /// Ends the oldest attempt with at most `count` letters written, and returns these letters.
+    pub(super) fn write/*>write_dead_letters*/(&mut self, count: usize) -> Vec<DeadLetter> {
         let DeadLetters {
             key, mut letters, ..
         } = self.writes.remove(0);
@@ -144,7 +145,7 @@ impl Bench {
 
     pub(super) fn replay(&self, log: &[Stored]) -> Shares {
         let mut shares = Shares::default();
-        let at = at(self.now, &self.settings, &self.leader);
+        let cx = at(self.now, &self.settings, &self.leader);
         for stored in log {
             let replayed = Replayed {
                 key: &stored.key,
@@ -152,22 +153,22 @@ impl Bench {
                 timestamp: TimestampMs(1),
                 producer: None,
             };
-            shares.replay(&at, &replayed).unwrap();
+            shares.replay(&cx, &replayed).unwrap();
         }
         shares
     }
 
-    /// What another one says of all that it knows.
-    pub(super) fn retold(&self, other: &mut Shares) -> Vec<Stored> {
-        let mut out = Vec::new();
-        other.retell(&at(self.now, &self.settings, &self.leader), &mut out);
-        match out.remove(0) {
+    /// Returns the snapshot records of another coordinator.
+    pub(super) fn retold/*>snapshot_of*/(&self, other: &mut Shares) -> Vec<Stored> {
+        let mut effects = Vec::new();
+        other.retell(&at(self.now, &self.settings, &self.leader), &mut effects);
+        match effects.remove(0) {
             Effect::Append { records, .. } => records,
             other => panic!("{other:?}"),
         }
     }
 
-    pub(super) fn next(&mut self) -> Option<i64> {
+    pub(super) fn next/*>next_offset*/(&mut self) -> Option<i64> {
         let next = Next {
             key: key(),
             log_start: Offset(0),
@@ -178,17 +179,19 @@ impl Bench {
         }
     }
 
-    /// Of ten records and a marker, in two batches.
-    pub(super) fn acquire(&mut self, member: &str, most: u32, mode: Mode) -> Vec<(i64, i64, i16)> {
+    /// Acquires from a log of two batches with five records each, and a marker between them.
+    pub(super) fn acquire(&mut self, member: &str, limit: u32, mode: Mode) -> Vec<(i64, i64, i16)> {
         let marker = Batch {
             control: true,
             ..batch(5, 5)
         };
         let batches = vec![batch(0, 4), marker, batch(6, 10)];
-        self.acquire_of(member, 0, batches, most, mode)
+        self.acquire_of(member, 0, batches, limit, mode)
     }
 
-    pub(super) fn acquire_of(
+    /// Acquires from the given batches. Returns the first offset, last offset and delivery count of
+    /// each range.
+    pub(super) fn acquire_of/*>acquire_from*/(
         &mut self,
         member: &str,
         from: i64,
@@ -196,7 +199,7 @@ impl Bench {
         records_max: u32,
         mode: Mode,
     ) -> Vec<(i64, i64, i16)> {
-        let asked = Acquire {
+        let acquire = Acquire {
             key: key(),
             member: member.to_owned(),
             connection: self.connection,
@@ -205,9 +208,9 @@ impl Bench {
             records_max,
             mode,
         };
-        match self.ask(Request::Acquire(asked)) {
-            Ok(Reply::Acquired(all)) => {
-                all.iter().map(|a| (a.first.0, a.last.0, a.count)).collect()
+        match self.ask(Request::Acquire(acquire)) {
+            Ok(Reply::Acquired(ranges)) => {
+                ranges.iter().map(|a| (a.first.0, a.last.0, a.count)).collect()
             }
             other => panic!("{other:?}"),
         }
@@ -247,9 +250,9 @@ impl Bench {
         }
     }
 
-    /// Lets time pass, with every tick on the way.
-    pub(super) fn pass(&mut self, by: Duration) {
-        let end = self.now + by;
+    /// Advances the clock, and runs every tick that becomes due.
+    pub(super) fn pass/*>advance*/(&mut self, duration: Duration) {
+        let end = self.now + duration;
         while let Some(due) = self.shares.deadline()
             && due <= end
         {

@@ -1,4 +1,5 @@
-//! Whose turn it is to write dead letters. A partition has one try at a time, so its letters stay in order.
+//! Schedules the attempts to write dead letters. A partition has one attempt at a time, so its
+//! letters stay in order.
 
 use std::collections::BTreeSet;
 
@@ -6,41 +7,44 @@ use corelog_base::Monotonic;
 
 use super::Key;
 
-/// Tries of one coordinator at a time. Each holds a read of the source and a batch in memory.
-const RUNNING_MAX: usize = 4;
+/// The most concurrent attempts of one coordinator to write dead letters. Each holds a read of the
+/// source and a batch in memory.
+const RUNNING_MAX/*>RUNNING_ATTEMPTS_MAX*/: usize = 4;
 
+/// The share partitions that wait for an attempt to write dead letters, or have one running.
 #[derive(Default)]
-pub(super) struct Writes {
-    /// By the time of their next try.
+pub(super) struct Writes/*>DeadLetterQueue*/ {
+    /// The waiting partitions, ordered by the time of their next attempt.
     queued: BTreeSet<(Monotonic, Key)>,
-    /// Those that are queued or running.
-    known: BTreeSet<Key>,
+    known/*>queued_or_running*/: BTreeSet<Key>,
 }
 
 impl Writes {
-    /// Does nothing if the partition is queued or running already.
+    /// Queues a partition for an attempt at `due`, unless it is queued or running already.
     pub(super) fn queue(&mut self, key: &Key, due: Monotonic) {
         if self.known.insert(key.clone()) {
             self.queued.insert((due, key.clone()));
         }
     }
 
-    /// When the next try may start.
+    /// Returns when the next attempt may start. Returns `None` if none is queued, or if too many
+    /// are running.
     pub(super) fn deadline(&self) -> Option<Monotonic> {
-        let has_room = self.known.len() - self.queued.len() < RUNNING_MAX;
+        let has_capacity = self.known.len() - self.queued.len() < RUNNING_MAX;
         self.queued
             .first()
-            .filter(|_| has_room)
+            .filter(|_| has_capacity)
             .map(|(due, _)| *due)
     }
 
-    /// The partition whose try starts now. It runs until [`Writes::end`].
+    /// Returns a partition whose attempt may start now. It counts as running until [`Writes::end`].
     pub(super) fn start(&mut self, now: Monotonic) -> Option<Key> {
         self.deadline().filter(|due| *due <= now)?;
         self.queued.pop_first().map(|(_, key)| key)
     }
 
-    pub(super) fn end(&mut self, key: &Key) {
+    /// Records that a partition's attempt has ended.
+    pub(super) fn end/*>finish*/(&mut self, key: &Key) {
         self.known.remove(key);
     }
 }

@@ -1,10 +1,12 @@
-//! Transactions of one partition of `__transaction_state`: who may write under a transactional id,
-//! which partitions its transaction has, and how it ends.
+//! The transaction coordinator. For each transactional id, it tracks the producer, the partitions
+//! of its transaction, and the outcome.
 //!
-//! A transaction ends in two steps. *Prepare* decides: once its record is committed, the markers go
-//! to every partition, again and again until all have it. *Complete* says that they have. Both
-//! protocols live here: the older one, in which a producer keeps its epoch over many transactions,
-//! and KIP-890's, in which each transaction has an epoch of its own.
+//! A transaction ends in two steps. *Prepare* decides the outcome: once its record is committed,
+//! markers are sent to every partition, and retried until all have one. *Complete* records that
+//! they have.
+//!
+//! Both protocols are implemented. In the classic one, a producer keeps its epoch over many
+//! transactions. In that of KIP-890, each transaction has its own epoch.
 
 #[cfg(test)]
 mod random_test;

@@ -1,9 +1,11 @@
-//! Transactional ids with a random life: rivals, answers that are lost and asked for again, markers
-//! that come late, twice or never, time-outs, epochs that are used up, expiry, and crashes.
+//! A randomized test of the transaction coordinator. It has competing producers, lost replies and
+//! retries, late, duplicate and lost markers, timeouts, exhausted epochs, expiry, and crashes.
 //!
-//! What must hold: a client that was told of a commit finds all its records committed, and of an abort
-//! none; no transaction is torn, and none stays open; no two incarnations have the same producer id
-//! and epoch; and the records make the same state again, as they are and as compaction leaves them.
+//! The properties are:
+//! - A confirmed commit has all its records committed, and a confirmed abort has none.
+//! - Each transaction ends, and has the same outcome in all its partitions.
+//! - No two incarnations have the same producer id and epoch.
+//! - The stored records restore the same state, also after compaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,104 +18,105 @@ use super::*;
 use crate::{Error, Producer, Token};
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Steps of one life.
+/// The number of steps per run.
 const STEPS: u64 = 400;
 
-/// What a client has asked and not heard of yet.
-struct Asked {
+/// A request for which a client has no reply yet.
+struct Asked/*>PendingRequest*/ {
     token: Token,
     request: Request,
 }
 
-/// One client with a transactional id; others with the same id are its rivals.
+/// A client with a transactional id. It competes with the others that have the same id.
 struct Client {
     id: String,
-    /// Who speaks: each incarnation is another one.
+    /// A unique number, which changes with each restart of the client.
     incarnation: u64,
     producer: Option<Producer>,
-    asked: Option<Asked>,
-    /// The open transaction, by its number.
+    asked/*>pending*/: Option<Asked>,
+    /// The number of the open transaction.
     open: Option<u64>,
 }
 
-/// What the partitions know of a producer.
+/// The state of one producer in one partition.
 #[derive(Default)]
-struct Written {
+struct Written/*>ModelProducerState*/ {
     epoch: i16,
     /// Transactions with records that no marker has ended.
     open: Vec<u64>,
 }
 
-/// The partitions that transactions write to, as far as they matter here.
+/// A model of the partitions to which transactions write.
 #[derive(Default)]
-struct Partitioned {
+struct Partitioned/*>ModelPartitions*/ {
     producers: BTreeMap<(i64, i32), Written>,
-    /// How transactions ended, once for each of their partitions.
-    ends: BTreeMap<u64, Vec<bool>>,
+    /// Whether each transaction has committed, once for each of its partitions.
+    ends/*>outcomes*/: BTreeMap<u64, Vec<bool>>,
 }
 
 impl Partitioned {
-    /// False if a marker has fenced the producer.
+    /// Appends a record of a transaction. Returns false if a marker has fenced the producer.
     fn write(&mut self, producer: Producer, index: i32, transaction: u64) -> bool {
-        let known = self.producers.entry((producer.id.0, index)).or_default();
-        if producer.epoch.0 < known.epoch {
+        let state = self.producers.entry((producer.id.0, index)).or_default();
+        if producer.epoch.0 < state.epoch {
             return false;
         }
-        known.epoch = producer.epoch.0;
-        if !known.open.contains(&transaction) {
-            known.open.push(transaction);
+        state.epoch = producer.epoch.0;
+        if !state.open.contains(&transaction) {
+            state.open.push(transaction);
         }
         true
     }
 
-    fn end(&mut self, mark: &Mark) {
-        for index in mark.partitions.values().flatten() {
-            let key = (mark.producer.id.0, *index);
-            let known = self.producers.entry(key).or_default();
-            let epoch = mark.producer.epoch.0;
-            if epoch < known.epoch {
+    fn end/*>apply_markers*/(&mut self, markers: &Mark) {
+        for index in markers.partitions.values().flatten() {
+            let key = (markers.producer.id.0, *index);
+            let state = self.producers.entry(key).or_default();
+            let epoch = markers.producer.epoch.0;
+            if epoch < state.epoch {
                 continue;
             }
-            let same = mark.protocol == Protocol::Epochs && epoch == known.epoch;
-            assert!(!same || known.open.is_empty(), "a marker that is refused");
-            known.epoch = epoch;
-            for transaction in std::mem::take(&mut known.open) {
+            let same = markers.protocol == Protocol::Epochs && epoch == state.epoch;
+            assert!(!same || state.open.is_empty(), "a marker that is refused");
+            state.epoch = epoch;
+            for transaction in std::mem::take(&mut state.open) {
                 let ends = self.ends.entry(transaction).or_default();
-                ends.push(mark.committed);
+                ends.push(markers.committed);
             }
         }
     }
 }
 
-struct Life {
+/// One seeded run: a coordinator, its clients and their partitions.
+struct Life/*>RandomRun*/ {
     protocol: Protocol,
     random: Random,
-    bench: Bench,
+    bench/*>harness*/: Bench,
     clients: Vec<Client>,
-    partitioned: Partitioned,
-    /// What clients were told of their transactions.
-    told: Vec<(u64, bool)>,
-    /// Whom each producer id and epoch was given to.
-    given: BTreeMap<Producer, u64>,
-    /// Incarnations and transactions so far.
-    count: u64,
+    partitioned/*>partitions*/: Partitioned,
+    /// The transactions whose end was confirmed to a client, and whether they committed.
+    told/*>confirmed*/: Vec<(u64, bool)>,
+    /// The incarnation that received each producer id and epoch.
+    given/*>owners*/: BTreeMap<Producer, u64>,
+    /// The last number that an incarnation or a transaction has got.
+    count/*>last_number*/: u64,
 }
 
 impl Life {
     fn new(seed: u64, protocol: Protocol) -> Self {
         let mut random = Random::new(seed);
-        let mut bench = Bench::new();
+        let mut harness = Bench::new();
         for (id, owner) in [("id0", 1), ("id1", 2)] {
             if random.chance(500) {
                 let epochs = i16::try_from(random.below(12)).unwrap();
                 let used = Transaction::new(producer(owner, EPOCH_MAX - epochs));
-                bench.log.push(super::records::stored(id, &used));
+                harness.log.push(super::records::stored(id, &used));
             }
         }
-        bench.reload();
-        let client = |at: u64| Client {
-            id: format!("id{}", at % 2),
-            incarnation: at,
+        harness.reload();
+        let client = |client_index: u64| Client {
+            id: format!("id{}", client_index % 2),
+            incarnation: client_index,
             producer: None,
             asked: None,
             open: None,
@@ -121,7 +124,7 @@ impl Life {
         Self {
             protocol,
             random,
-            bench,
+            bench: harness,
             clients: (0..4).map(client).collect(),
             partitioned: Partitioned::default(),
             told: Vec::new(),
@@ -131,9 +134,9 @@ impl Life {
     }
 
     fn step(&mut self) {
-        let at = usize::try_from(self.random.below(4)).unwrap();
+        let client_index = usize::try_from(self.random.below(4)).unwrap();
         match self.random.below(1000) {
-            0..600 => self.act(at),
+            0..600 => self.act(client_index),
             600..850 => self.deliver(),
             850..960 => {
                 let wait = self.random.below(40_000);
@@ -142,7 +145,7 @@ impl Life {
             960..965 => self.bench.pass(HOUR * 24 * 8),
             _ => {
                 self.bench.reload();
-                // Whoever waits hears nothing, and asks again or gives up.
+                // A waiting client gets no reply, and retries or gives up.
                 for client in &mut self.clients {
                     if client.asked.is_some() && self.random.chance(500) {
                         client.forget();
@@ -150,40 +153,40 @@ impl Life {
                 }
             }
         }
-        for at in 0..self.clients.len() {
-            self.hear(at);
+        for client_index in 0..self.clients.len() {
+            self.hear(client_index);
         }
     }
 
-    fn act(&mut self, at: usize) {
-        let client = &self.clients[at];
+    fn act/*>send_request*/(&mut self, client_index: usize) {
+        let client = &self.clients[client_index];
         let request = match &client.asked {
-            // The answer was lost, or takes too long.
-            Some(asked) if self.random.chance(200) => asked.request.clone(),
+            // The reply was lost, or takes too long.
+            Some(pending) if self.random.chance(200) => pending.request.clone(),
             Some(_) => return,
-            None => self.wish(at),
+            None => self.wish(client_index),
         };
         let token = self.bench.send(request.clone());
-        self.clients[at].asked = Some(Asked { token, request });
+        self.clients[client_index].asked = Some(Asked { token, request });
     }
 
-    /// What a client does next.
-    fn wish(&mut self, at: usize) -> Request {
-        let client = &mut self.clients[at];
+    /// Chooses a client's next request.
+    fn wish/*>choose_request*/(&mut self, client_index: usize) -> Request {
+        let client = &mut self.clients[client_index];
         let protocol = self.protocol;
-        let lot = self.random.below(20);
-        let Some(producer) = client.producer.filter(|_| lot > 0) else {
-            // A new incarnation, or one that goes on.
+        let choice = self.random.below(20);
+        let Some(producer) = client.producer.filter(|_| choice > 0) else {
+            // The client restarts as a new incarnation.
             self.count += 1;
             client.incarnation = self.count;
             client.forget();
             return self.bench.init_request(&client.id, None);
         };
-        match lot {
+        match choice {
             1 => self.bench.init_request(&client.id, Some(producer)),
             2..8 if client.open.is_some() => {
                 let fresh = Some(self.bench.fresh());
-                end(&client.id, producer, protocol, lot < 7, fresh)
+                end(&client.id, producer, protocol, choice < 7, fresh)
             }
             _ => {
                 let index = i32::try_from(self.random.below(5)).unwrap();
@@ -192,64 +195,65 @@ impl Life {
         }
     }
 
-    /// A mark reaches its partitions; the word of it sometimes comes twice, or later.
+    /// Delivers the markers of one transaction. The coordinator sometimes gets the report twice, or
+    /// later.
     fn deliver(&mut self) {
         if self.bench.marks.is_empty() {
             return;
         }
-        let place = self.random.below(self.bench.marks.len() as u64);
-        let place = usize::try_from(place).unwrap();
-        let mark = self.bench.marks[place].clone();
-        self.partitioned.end(&mark);
+        let index = self.random.below(self.bench.marks.len() as u64);
+        let index = usize::try_from(index).unwrap();
+        let markers = self.bench.marks[index].clone();
+        self.partitioned.end(&markers);
         if self.random.chance(200) {
             return;
         }
-        self.bench.marks.remove(place);
-        self.bench.delivered(&mark);
+        self.bench.marks.remove(index);
+        self.bench.delivered(&markers);
         if self.random.chance(200) {
-            self.bench.delivered(&mark);
+            self.bench.delivered(&markers);
         }
     }
 
-    fn hear(&mut self, at: usize) {
-        let client = &mut self.clients[at];
-        let Some(answer) = client.asked.as_ref().map(|asked| asked.token) else {
+    fn hear/*>receive_reply*/(&mut self, client_index: usize) {
+        let client = &mut self.clients[client_index];
+        let Some(token) = client.asked.as_ref().map(|pending| pending.token) else {
             return;
         };
-        let Some(answer) = self.bench.answers.remove(&answer) else {
+        let Some(reply) = self.bench.answers.remove(&token) else {
             return;
         };
-        let asked = client.asked.take().expect("it was just there");
-        match (asked.request, answer) {
+        let pending = client.asked.take().expect("the request is pending");
+        match (pending.request, reply) {
             (Request::Init(_), Ok(Reply::Producer(producer))) => {
                 client.open = None;
-                self.give(at, producer);
+                self.give(client_index, producer);
             }
-            (Request::Add(add), Ok(_)) => self.write(at, &add),
+            (Request::Add(add), Ok(_)) => self.write(client_index, &add),
             (Request::End(end), Ok(Reply::Producer(next))) => {
                 let ended = client.open.take().expect("only what is open is ended");
                 self.told.push((ended, end.committed));
-                self.give(at, next);
+                self.give(client_index, next);
             }
             (_, Err(Error::ConcurrentTransactions)) => {}
-            // Some go on with what they have, most are begun anew.
+            // Some clients keep their producer id and epoch, and most restart.
             (_, Err(_)) if self.random.chance(300) => client.open = None,
             (_, Err(_)) => client.forget(),
             (_, Ok(other)) => panic!("an answer to something else: {other:?}"),
         }
     }
 
-    fn give(&mut self, at: usize, producer: Producer) {
-        let client = &mut self.clients[at];
+    fn give/*>assign_producer*/(&mut self, client_index: usize, producer: Producer) {
+        let client = &mut self.clients[client_index];
         client.producer = Some(producer);
         assert!((0..=EPOCH_MAX).contains(&producer.epoch.0), "{producer:?}");
         let owner = *self.given.entry(producer).or_insert(client.incarnation);
         assert_eq!(owner, client.incarnation, "{producer:?} has two owners");
     }
 
-    /// A first batch in a partition, which the broker verifies before it is appended.
-    fn write(&mut self, at: usize, add: &Add) {
-        let client = &mut self.clients[at];
+    /// Writes a first batch to a partition, which the broker verifies before the append.
+    fn write(&mut self, client_index: usize, add: &Add) {
+        let client = &mut self.clients[client_index];
         let id = add.id.clone();
         let producer = add.producer;
         for index in add.partitions.values().flatten() {
@@ -274,8 +278,8 @@ impl Life {
         }
     }
 
-    /// After all of it, every transaction has ended, and a new producer gets its way.
-    fn heal(&mut self) {
+    /// Ends every transaction, and asserts that a new producer can commit.
+    fn heal/*>finish_all*/(&mut self) {
         for id in ["id0", "id1"] {
             let mut producer = Err(Error::ConcurrentTransactions);
             while producer == Err(Error::ConcurrentTransactions) {
@@ -288,8 +292,8 @@ impl Life {
                 while !self.bench.marks.is_empty() {
                     self.deliver();
                 }
-                let answer = self.bench.answers.remove(&token).expect("it is answered");
-                producer = answer.map(super::testing::producer_of);
+                let reply = self.bench.answers.remove(&token).expect("it is answered");
+                producer = reply.map(super::testing::producer_of);
             }
             let producer = producer.expect("alive");
             self.bench.add(id, producer, self.protocol).expect("alive");
@@ -300,8 +304,8 @@ impl Life {
     }
 
     fn check(&self) {
-        for ((producer, index), known) in &self.partitioned.producers {
-            let open = &known.open;
+        for ((producer, index), state) in &self.partitioned.producers {
+            let open = &state.open;
             assert!(open.is_empty(), "{open:?} of {producer} hangs in {index}");
         }
         for (transaction, ends) in &self.partitioned.ends {
@@ -310,21 +314,21 @@ impl Life {
         }
         for (transaction, committed) in &self.told {
             let ends = &self.partitioned.ends[transaction];
-            assert_eq!(ends[0], *committed, "{transaction} was told otherwise");
+            assert_eq!(ends[0], *committed, "{transaction} ended otherwise than confirmed");
         }
     }
 }
 
 impl Client {
-    fn forget(&mut self) {
+    fn forget/*>reset*/(&mut self) {
         self.producer = None;
         self.asked = None;
         self.open = None;
     }
 }
 
-/// Names the seed if something does not hold.
-struct Seed(u64, Protocol);
+/// Prints the seed if the test panics.
+struct Seed/*>SeedReporter*/(u64, Protocol);
 
 impl Drop for Seed {
     fn drop(&mut self) {
@@ -335,20 +339,20 @@ impl Drop for Seed {
 }
 
 #[test]
-fn a_random_life_keeps_what_was_told() {
+fn a_random_life_keeps_what_was_told/*>a_random_run_keeps_every_confirmed_outcome*/() {
     for seed in 0..120 {
         for protocol in [Protocol::Epochs, Protocol::Classic] {
             let _seed = Seed(seed, protocol);
-            let mut life = Life::new(seed, protocol);
+            let mut run = Life::new(seed, protocol);
             for step in 0..STEPS {
-                life.step();
+                run.step();
                 if step % 40 == 0 {
-                    life.bench.check_replay();
+                    run.bench.check_replay();
                 }
             }
-            life.heal();
-            life.check();
-            life.bench.check_replay();
+            run.heal();
+            run.check();
+            run.bench.check_replay();
         }
     }
 }

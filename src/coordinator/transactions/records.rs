@@ -11,34 +11,37 @@ use super::Protocol;
 use super::transaction::{EPOCH_MAX, Phase, Transaction};
 use crate::{Producer, Stored};
 
-/// Kafka writes it from transaction version 1 on.
+/// The version of a record's value, which Kafka writes from transaction version 1 on.
 const VALUE_VERSION: i16 = 1;
-const VERSION_OF_EPOCHS: i16 = 2;
-const NO_ID: i64 = -1;
-const NO_EPOCH: i16 = -1;
+/// The transaction version from which each transaction has its own epoch.
+const VERSION_OF_EPOCHS/*>KIP_890_TRANSACTION_VERSION*/: i16 = 2;
+const NO_ID/*>NO_PRODUCER_ID*/: i64 = -1;
+const NO_EPOCH/*>NO_PRODUCER_EPOCH*/: i16 = -1;
 
-fn key(id: &str) -> bytes::Bytes {
+fn key/*>record_key*/(id: &str) -> bytes::Bytes {
     let key = TransactionLogKey {
         transactional_id: id,
     };
     key.encode().expect("an id from a request can be stored")
 }
 
-pub(super) fn gone(id: &str) -> Stored {
+/// Returns the record that deletes a transactional id.
+pub(super) fn gone/*>tombstone*/(id: &str) -> Stored {
     Stored {
         key: key(id),
         value: None,
     }
 }
 
-pub(super) fn stored(id: &str, transaction: &Transaction) -> Stored {
+/// Returns the record with the whole state of a transactional id.
+pub(super) fn stored/*>encode_state*/(id: &str, transaction: &Transaction) -> Stored {
     let topics = transaction.partitions.iter();
     let partitions = topics.map(|(topic, indexes)| TransactionLogPartitions {
         topic,
         partition_ids: indexes.iter().copied().collect(),
     });
     let has_partitions = !matches!(transaction.phase, Phase::Empty);
-    let known = |id: Option<ProducerId>| id.map_or(NO_ID, |id| id.0);
+    let encode_id = |id: Option<ProducerId>| id.map_or(NO_ID, |id| id.0);
     let value = TransactionLogValue {
         producer_id: transaction.producer.id.0,
         producer_epoch: transaction.producer.epoch.0,
@@ -47,35 +50,35 @@ pub(super) fn stored(id: &str, transaction: &Transaction) -> Stored {
         transaction_partitions: has_partitions.then(|| partitions.collect()),
         transaction_last_update_timestamp_ms: transaction.updated.0,
         transaction_start_timestamp_ms: transaction.started.0,
-        previous_producer_id: known(transaction.previous),
-        next_producer_id: known(transaction.next),
+        previous_producer_id: encode_id(transaction.previous),
+        next_producer_id: encode_id(transaction.next),
         client_transaction_version: match transaction.protocol {
             Protocol::Classic => 0,
             Protocol::Epochs => VERSION_OF_EPOCHS,
         },
         next_producer_epoch: match transaction.next {
             Some(_) => 0,
-            None => -1,
+            None => NO_EPOCH,
         },
         last_producer_epoch: transaction.last_epoch.map_or(NO_EPOCH, |epoch| epoch.0),
     };
     let value = value.encode(VALUE_VERSION);
     Stored {
         key: key(id),
-        value: Some(value.expect("what requests could say can be stored")),
+        value: Some(value.expect("the fields of requests fit into a record")),
     }
 }
 
-/// None for an id that has expired: it has no state.
-pub(super) fn restored(value: &TransactionLogValue<'_>) -> Option<Transaction> {
-    let known = |id: i64| (id >= 0).then_some(ProducerId(id));
+/// Restores the state of a transactional id from its record. Returns `None` if the id has expired.
+pub(super) fn restored/*>decode_state*/(value: &TransactionLogValue<'_>) -> Option<Transaction> {
+    let decode_id = |id: i64| (id >= 0).then_some(ProducerId(id));
     let mut transaction = Transaction::new(Producer {
         id: ProducerId(value.producer_id),
         epoch: ProducerEpoch(value.producer_epoch),
     });
     transaction.phase = phase(value.transaction_status)?;
-    transaction.previous = known(value.previous_producer_id);
-    transaction.next = known(value.next_producer_id);
+    transaction.previous = decode_id(value.previous_producer_id);
+    transaction.next = decode_id(value.next_producer_id);
     transaction.timeout_ms = value.transaction_timeout_ms;
     transaction.protocol = match value.client_transaction_version {
         VERSION_OF_EPOCHS.. => Protocol::Epochs,
@@ -91,17 +94,19 @@ pub(super) fn restored(value: &TransactionLogValue<'_>) -> Option<Transaction> {
     transaction.updated = TimestampMs(value.transaction_last_update_timestamp_ms);
     transaction.last_epoch = last_epoch(value, &transaction);
     if value.producer_epoch < 0 {
-        // A log may hold an epoch that ran over its end. Partitions know the last one, and take a
-        // marker with it in the older protocol.
+        // A log may hold an epoch that has overflowed. Partitions then have the highest epoch, and
+        // accept a marker with it under the classic protocol.
         transaction.producer.epoch = ProducerEpoch(i16::MAX);
         transaction.protocol = Protocol::Classic;
     }
     Some(transaction)
 }
 
-/// Not every record names it: whoever ended a transaction with an epoch of its own may not have
-/// heard of the next one.
-fn last_epoch(value: &TransactionLogValue<'_>, transaction: &Transaction) -> Option<ProducerEpoch> {
+/// Returns the producer's epoch before its last bump.
+///
+/// Not every record has it. For a transaction that has ended under KIP-890 it is derived, because
+/// the producer may have missed the reply with its new epoch.
+fn last_epoch/*>decode_last_epoch*/(value: &TransactionLogValue<'_>, transaction: &Transaction) -> Option<ProducerEpoch> {
     let ended = matches!(
         transaction.phase,
         Phase::Prepared { .. } | Phase::Complete { .. }
@@ -110,12 +115,13 @@ fn last_epoch(value: &TransactionLogValue<'_>, transaction: &Transaction) -> Opt
         (NO_EPOCH, _) if !ended || transaction.protocol == Protocol::Classic => return None,
         (NO_EPOCH, 0) => transaction.previous.map_or(NO_EPOCH, |_| EPOCH_MAX),
         (NO_EPOCH, epoch) => epoch.saturating_sub(1),
-        (known, _) => known,
+        (stored, _) => stored,
     };
     (last >= 0).then_some(ProducerEpoch(last))
 }
 
-fn status(phase: Phase) -> i8 {
+/// Returns Kafka's number for the state of a transaction.
+fn status/*>encode_status*/(phase: Phase) -> i8 {
     match phase {
         Phase::Empty => 0,
         Phase::Ongoing => 1,
@@ -126,9 +132,11 @@ fn status(phase: Phase) -> i8 {
     }
 }
 
-/// A state that Kafka never leaves on its own (7, an epoch being fenced) is not written here; 6 is
-/// an id that has expired.
-fn phase(status: i8) -> Option<Phase> {
+/// Decodes Kafka's number for the state of a transaction. Returns `None` for 6, an expired id, and
+/// for unknown numbers.
+///
+/// 7 is Kafka's transient `PrepareEpochFence`. It is never written here, and is read as ongoing.
+fn phase/*>decode_status*/(status: i8) -> Option<Phase> {
     Some(match status {
         0 => Phase::Empty,
         1 | 7 => Phase::Ongoing,

@@ -1,5 +1,5 @@
-//! A coordinator of transactions with a clock of its own, for tests: what it stores is kept as a log,
-//! from which another one can be loaded. Markers wait until a test delivers them.
+//! A test harness for the transaction coordinator. It has its own clock, and keeps the stored
+//! records so that another coordinator can load them. Markers wait until a test delivers them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,23 +13,24 @@ use crate::{
     Result, Settings, Stored, Token,
 };
 
-pub(super) struct Bench {
+/// A transaction coordinator with a simulated host.
+pub(super) struct Bench/*>TxnHarness*/ {
     pub(super) transactions: Transactions,
     pub(super) settings: Settings,
     pub(super) now: Monotonic,
-    /// How far the steady clock lies behind the wall clock.
+    /// The time by which the steady clock lags behind the wall clock.
     pub(super) behind_ms: i64,
     pub(super) log: Vec<Stored>,
-    /// Not delivered yet.
-    pub(super) marks: Vec<Mark>,
-    pub(super) answers: BTreeMap<Token, Result<Reply>>,
-    next: u64,
-    fresh: i64,
+    /// The markers that are not delivered yet.
+    pub(super) marks/*>markers*/: Vec<Mark>,
+    pub(super) answers/*>replies*/: BTreeMap<Token, Result<Reply>>,
+    next/*>last_token*/: u64,
+    fresh/*>last_producer_id*/: i64,
 }
 
 impl Bench {
     pub(super) fn new() -> Self {
-        let mut bench = Self {
+        let mut harness = Self {
             transactions: Transactions::default(),
             settings: Settings::default(),
             now: Monotonic(1_000_000_000),
@@ -40,17 +41,17 @@ impl Bench {
             next: 0,
             fresh: 1000,
         };
-        bench.reload();
-        bench
+        harness.reload();
+        harness
     }
 
     fn wall(&self) -> TimestampMs {
         TimestampMs(i64::try_from(self.now.0 / 1_000_000).unwrap())
     }
 
-    fn with(&mut self, step: impl FnOnce(&mut Transactions, &At<'_>, &mut Vec<Effect>)) {
-        let mut out = Vec::new();
-        let at = At {
+    fn with/*>run_step*/(&mut self, step: impl FnOnce(&mut Transactions, &At<'_>, &mut Vec<Effect>)) {
+        let mut effects = Vec::new();
+        let cx = At {
             now: self.now,
             wall: self.wall(),
             steady: TimestampMs(self.wall().0 - self.behind_ms),
@@ -58,8 +59,8 @@ impl Bench {
             topics: &NoTopics,
             settings: &self.settings,
         };
-        step(&mut self.transactions, &at, &mut out);
-        for effect in out {
+        step(&mut self.transactions, &cx, &mut effects);
+        for effect in effects {
             match effect {
                 Effect::Append { records, .. } => self.log.extend(records),
                 Effect::DeadLetters(_) => panic!("transactions have no dead letters"),
@@ -76,25 +77,27 @@ impl Bench {
         }
     }
 
-    /// Another coordinator, from what was stored. Markers on their way are lost.
+    /// Replaces the coordinator with one that is loaded from the stored records. Undelivered
+    /// markers are lost.
     pub(super) fn reload(&mut self) {
         self.marks.clear();
         self.answers.clear();
         let mut next = Transactions::default();
         self.replay(&self.log, &mut next);
         self.transactions = next;
-        self.with(|transactions, at, out| transactions.loaded(at, out));
+        self.with(|transactions, cx, effects| transactions.loaded(cx, effects));
     }
 
-    /// What is stored makes the same state again, as it is and as compaction leaves it.
+    /// Asserts that the stored records restore the same state, also after compaction and from a
+    /// snapshot.
     pub(super) fn check_replay(&self) {
         let mut last = BTreeMap::new();
-        for (place, stored) in self.log.iter().enumerate() {
-            last.insert(stored.key.clone(), place);
+        for (index, stored) in self.log.iter().enumerate() {
+            last.insert(stored.key.clone(), index);
         }
-        let mut places: Vec<usize> = last.into_values().collect();
-        places.sort_unstable();
-        let compacted = places.into_iter().map(|place| &self.log[place]);
+        let mut indexes: Vec<usize> = last.into_values().collect();
+        indexes.sort_unstable();
+        let compacted = indexes.into_iter().map(|index| &self.log[index]);
         for log in [self.log.iter().collect::<Vec<_>>(), compacted.collect()] {
             let mut other = Transactions::default();
             self.replay(log, &mut other);
@@ -105,17 +108,17 @@ impl Bench {
         }
     }
 
-    fn retold(&self, other: &mut Transactions) -> Vec<Stored> {
-        let mut out = Vec::new();
-        other.retell(&self.at(), &mut out);
-        let all = out.into_iter().flat_map(|effect| match effect {
+    fn retold/*>snapshot_of*/(&self, other: &mut Transactions) -> Vec<Stored> {
+        let mut effects = Vec::new();
+        other.retell(&self.at(), &mut effects);
+        let appended = effects.into_iter().flat_map(|effect| match effect {
             Effect::Append { records, .. } => records,
-            _ => panic!("it only says what it knows"),
+            _ => panic!("a snapshot only appends"),
         });
-        all.collect()
+        appended.collect()
     }
 
-    fn at(&self) -> At<'_> {
+    fn at/*>step_env*/(&self) -> At<'_> {
         At {
             now: self.now,
             wall: self.wall(),
@@ -127,15 +130,15 @@ impl Bench {
     }
 
     fn replay<'a>(&self, log: impl IntoIterator<Item = &'a Stored>, into: &mut Transactions) {
-        let at = self.at();
+        let cx = self.at();
         for stored in log {
             let record = Replayed {
                 key: &stored.key,
                 value: stored.value.as_deref(),
-                timestamp: at.wall,
+                timestamp: cx.wall,
                 producer: None,
             };
-            into.replay(&at, &record).unwrap();
+            into.replay(&cx, &record).unwrap();
         }
     }
 
@@ -144,18 +147,18 @@ impl Bench {
         let token = Token(self.next);
         let request = AnyRequest::Transaction(request);
         let event = Event::Request { token, request };
-        self.with(|transactions, at, out| transactions.step(at, event, out));
+        self.with(|transactions, cx, effects| transactions.step(cx, event, effects));
         token
     }
 
-    /// Asks, with all markers delivered.
-    pub(super) fn ask(&mut self, request: Request) -> Result<Reply> {
+    /// Sends a request, delivers all markers, and returns the reply.
+    pub(super) fn ask/*>request*/(&mut self, request: Request) -> Result<Reply> {
         let token = self.send(request);
         self.deliver();
         self.answers.remove(&token).expect("it is answered")
     }
 
-    pub(super) fn deliver(&mut self) -> Vec<Mark> {
+    pub(super) fn deliver/*>deliver_markers*/(&mut self) -> Vec<Mark> {
         let marks = std::mem::take(&mut self.marks);
         for mark in &marks {
             self.delivered(mark);
@@ -163,16 +166,16 @@ impl Bench {
         marks
     }
 
-    pub(super) fn delivered(&mut self, mark: &Mark) {
+    pub(super) fn delivered/*>report_written*/(&mut self, mark: &Mark) {
         let event = Event::Marked(Marked {
             id: mark.id.clone(),
             producer: mark.producer,
         });
-        self.with(|transactions, at, out| transactions.step(at, event, out));
+        self.with(|transactions, cx, effects| transactions.step(cx, event, effects));
     }
 
-    /// Lets time pass, with every tick on the way.
-    pub(super) fn pass(&mut self, time: Duration) {
+    /// Advances the clock, and runs every tick that becomes due.
+    pub(super) fn pass/*>advance*/(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(due) = self.transactions.deadline()
             && due <= end
@@ -184,10 +187,10 @@ impl Bench {
     }
 
     pub(super) fn tick(&mut self) {
-        self.with(|transactions, at, out| transactions.step(at, Event::Tick, out));
+        self.with(|transactions, cx, effects| transactions.step(cx, Event::Tick, effects));
     }
 
-    pub(super) fn fresh(&mut self) -> ProducerId {
+    pub(super) fn fresh/*>next_producer_id*/(&mut self) -> ProducerId {
         self.fresh += 1;
         ProducerId(self.fresh)
     }
@@ -206,8 +209,8 @@ impl Bench {
         self.ask(request).map(producer_of)
     }
 
-    pub(super) fn add(&mut self, id: &str, producer: Producer, p: Protocol) -> Result<Reply> {
-        self.ask(add(id, producer, p, &[0]))
+    pub(super) fn add(&mut self, id: &str, producer: Producer, protocol: Protocol) -> Result<Reply> {
+        self.ask(add(id, producer, protocol, &[0]))
     }
 
     pub(super) fn end(

@@ -1,30 +1,32 @@
-//! One transactional id.
+//! The state machine of one transactional id.
 
 use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::{End, Init, Mark, Partitions, Protocol};
 use crate::{At, Error, Producer, Result};
 
-/// The last epoch that a client gets. The one after it is for the marker that ends its transaction:
-/// whoever says that it has that one is fenced.
-pub(super) const EPOCH_MAX: i16 = i16::MAX - 1;
+/// The highest epoch that a client gets. The next one is reserved for the marker that ends its
+/// transaction, and a client that uses it is fenced.
+pub(super) const EPOCH_MAX/*>CLIENT_EPOCH_MAX*/: i16 = i16::MAX - 1;
 
+/// The state of a transactional id's latest transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Phase {
+pub(super) enum Phase/*>TxnPhase*/ {
+    /// No transaction has begun since the producer was initialized.
     Empty,
     Ongoing,
-    /// Decided; markers are on their way.
+    /// The outcome is decided, and the markers are being written.
     Prepared {
         committed: bool,
     },
-    /// All markers are there.
+    /// All markers are written.
     Complete {
         committed: bool,
     },
 }
 
 impl Phase {
-    /// Kafka's name.
+    /// Returns Kafka's name of the state.
     pub(super) fn name(self) -> &'static str {
         match self {
             Phase::Empty => "Empty",
@@ -37,8 +39,8 @@ impl Phase {
     }
 }
 
-/// Kafka's names of all states; the last two are never left to be seen.
-pub const STATES: [&str; 8] = [
+/// Kafka's names of all transaction states. This coordinator never reports the last two.
+pub const STATES/*>TXN_STATE_NAMES*/: [&str; 8] = [
     "Empty",
     "Ongoing",
     "PrepareCommit",
@@ -49,41 +51,44 @@ pub const STATES: [&str; 8] = [
     "PrepareEpochFence",
 ];
 
-/// What a request comes to.
+/// The effect of a request on a transactional id, which determines what the coordinator does next.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Step {
-    /// Nothing has changed: the answer is known.
-    Known,
-    /// The state has changed and is to be stored.
+pub(super) enum Step/*>TxnTransition*/ {
+    /// Nothing has changed, so reply at once.
+    Known/*>Unchanged*/,
+    /// The state has changed: store it, then reply.
     Changed,
-    /// The transaction has been decided: store, then write markers.
+    /// The outcome is decided: store it, write the markers, and reply.
     Prepared,
-    /// The transaction of somebody else was aborted; ask again once it is complete.
+    /// The request has aborted an open transaction: write the markers, then retry the request.
     Aborted,
-    /// Markers are on their way: ask again once they are there.
+    /// Markers are being written: retry the request once they are.
     Wait,
 }
 
+/// The state of one transactional id: its producer and its latest transaction.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Transaction {
+pub(super) struct Transaction/*>TxnMetadata*/ {
     pub(super) producer: Producer,
-    /// What the owner of `producer` had before, if it may not have heard of that yet: it asks again
-    /// with this epoch, of the same producer id or of the one before it.
+    /// The epoch before the last bump, if the producer may have missed the reply. It then retries
+    /// with this epoch, and with the same or the previous producer id.
     pub(super) last_epoch: Option<ProducerEpoch>,
-    /// The producer id before this one.
-    pub(super) previous: Option<ProducerId>,
-    /// The producer id after this transaction.
-    pub(super) next: Option<ProducerId>,
+    /// The producer id that was replaced when its epochs were exhausted.
+    pub(super) previous/*>previous_producer_id*/: Option<ProducerId>,
+    /// The producer id that takes over when this transaction completes, if the epochs are
+    /// exhausted.
+    pub(super) next/*>next_producer_id*/: Option<ProducerId>,
     pub(super) timeout_ms: i32,
     pub(super) phase: Phase,
     pub(super) protocol: Protocol,
     pub(super) partitions: Partitions,
-    /// -1 if none is open.
-    pub(super) started: TimestampMs,
-    pub(super) updated: TimestampMs,
-    /// When an open transaction is aborted.
-    pub(super) due: Option<Monotonic>,
+    /// The start time of the transaction, or -1 if none is open.
+    pub(super) started/*>started_at*/: TimestampMs,
+    /// The time at which the state was last stored. The id's expiry counts from it.
+    pub(super) updated/*>updated_at*/: TimestampMs,
+    /// The time at which the open transaction times out.
+    pub(super) due/*>abort_at*/: Option<Monotonic>,
 }
 
 impl Transaction {
@@ -107,27 +112,27 @@ impl Transaction {
         self.phase == Phase::Ongoing
     }
 
-    /// When an open transaction is to be aborted. Asked once, when it begins or is loaded.
-    pub(super) fn due(&self, at: &At<'_>) -> Monotonic {
-        let ends = self.started.0.saturating_add(i64::from(self.timeout_ms));
-        let left = u64::try_from(ends.saturating_sub(at.steady.0)).unwrap_or(0);
-        // The wall clock may have gone back: never longer than it was asked for.
-        let most = u64::try_from(self.timeout_ms).unwrap_or(0);
-        at.now + std::time::Duration::from_millis(left.min(most))
+    /// Returns when the open transaction times out. Called once, when it begins or is loaded.
+    pub(super) fn due/*>compute_abort_time*/(&self, cx: &At<'_>) -> Monotonic {
+        let end_ms = self.started.0.saturating_add(i64::from(self.timeout_ms));
+        let remaining_ms = u64::try_from(end_ms.saturating_sub(cx.steady.0)).unwrap_or(0);
+        // The wall clock may have gone back, so never wait longer than the timeout.
+        let timeout_ms = u64::try_from(self.timeout_ms).unwrap_or(0);
+        cx.now + std::time::Duration::from_millis(remaining_ms.min(timeout_ms))
     }
 
     pub(super) fn is_prepared(&self) -> bool {
         matches!(self.phase, Phase::Prepared { .. })
     }
 
-    /// No client may have this epoch: it is for markers only.
-    fn is_spent(&self) -> bool {
+    /// Returns whether the epoch is the highest one, which only markers may use.
+    fn is_spent/*>is_epoch_exhausted*/(&self) -> bool {
         self.producer.epoch.0 > EPOCH_MAX
     }
 
-    /// Who speaks is who has the id now. It may have its next producer id before the markers of its
-    /// last transaction are there.
-    pub(super) fn check(&self, producer: Producer) -> Result<()> {
+    /// Checks that a request comes from the current owner of the transactional id. The owner may
+    /// use its next producer id before the markers of its last transaction are written.
+    pub(super) fn check/*>check_producer*/(&self, producer: Producer) -> Result<()> {
         let owner = self.after_end();
         if producer.id != owner.id {
             return Err(Error::UnknownProducer);
@@ -138,7 +143,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// A producer takes the transactional id, or goes on with it.
+    /// Handles InitProducerId for an existing transactional id: aborts an open transaction, or else
+    /// bumps the epoch.
     pub(super) fn init(&mut self, init: &Init) -> Result<Step> {
         if let Some(current) = init.current {
             self.check_current(current)?;
@@ -147,7 +153,7 @@ impl Transaction {
             Phase::Prepared { .. } => return Ok(Step::Wait),
             Phase::Ongoing => {
                 self.fence();
-                // Its owner may ask again with what it knows.
+                // The request is retried with the epoch from before the abort.
                 if let Some(current) = init.current {
                     self.last_epoch = Some(current.epoch);
                 }
@@ -157,6 +163,7 @@ impl Transaction {
         }
         self.timeout_ms = init.timeout_ms;
         let is_repeat = init.current.is_some_and(|c| c != self.producer);
+        // The epoch was bumped already, by the first attempt or by its abort.
         if is_repeat && !self.is_spent() {
             return Ok(Step::Changed);
         }
@@ -170,7 +177,8 @@ impl Transaction {
         Ok(Step::Changed)
     }
 
-    /// What a producer has is what there is, or what it had before.
+    /// Checks that the id and epoch in an InitProducerId request are the current ones, or those
+    /// before the last bump.
     fn check_current(&self, current: Producer) -> Result<()> {
         if current == self.after_end() || self.was(current) {
             Ok(())
@@ -179,35 +187,39 @@ impl Transaction {
         }
     }
 
-    /// Whether this is what the owner had before its last bump, whose answer it may not have seen.
-    fn was(&self, producer: Producer) -> bool {
+    /// Returns whether the owner had this id and epoch before its last bump, whose reply it may
+    /// have missed.
+    fn was/*>matches_before_bump*/(&self, producer: Producer) -> bool {
         let rotated = Some(producer.id) == self.previous && self.producer.epoch.0 == 0;
         Some(producer.epoch) == self.last_epoch && (producer.id == self.producer.id || rotated)
     }
 
-    fn rotate(&mut self, fresh: ProducerId) {
+    /// Switches to a new producer id with epoch 0, and remembers the previous id.
+    fn rotate/*>rotate_producer_id*/(&mut self, spare_id: ProducerId) {
         self.previous = Some(self.producer.id);
         self.producer = Producer {
-            id: fresh,
+            id: spare_id,
             epoch: ProducerEpoch(0),
         };
     }
 
-    /// No transaction is open.
-    fn end(&mut self) {
+    /// Resets the state to empty, without partitions.
+    fn end/*>clear_transaction*/(&mut self) {
         self.phase = Phase::Empty;
         self.partitions.clear();
         self.started = TimestampMs::NONE;
         self.next = None;
     }
 
-    /// Aborts the open transaction under a higher epoch: whoever wrote it can do so no more. Where
-    /// each transaction has its epoch, its owner may still end it as it would have, by an abort, and
-    /// goes on with the new epoch, unless somebody else has taken the transactional id by then.
-    pub(super) fn fence(&mut self) {
-        assert!(self.is_open(), "only what is open is aborted");
+    /// Prepares the abort of the open transaction under a higher epoch, which fences its producer.
+    ///
+    /// Under KIP-890, the producer may still send its own abort and continue with the new epoch,
+    /// unless another producer has taken the transactional id by then.
+    pub(super) fn fence/*>abort_and_fence*/(&mut self) {
+        assert!(self.is_open(), "only an open transaction is aborted");
         if self.is_spent() {
-            // There is none above it. A marker with the same epoch is taken in the older protocol.
+            // There is no higher epoch. Only the classic protocol accepts a marker with the same
+            // epoch.
             self.protocol = Protocol::Classic;
         }
         self.last_epoch = match self.protocol {
@@ -218,8 +230,8 @@ impl Transaction {
         self.phase = Phase::Prepared { committed: false };
     }
 
-    /// Partitions join the transaction; the first ones open it.
-    pub(super) fn add(
+    /// Adds partitions to the transaction, and opens it if needed.
+    pub(super) fn add/*>add_partitions*/(
         &mut self,
         producer: Producer,
         protocol: Protocol,
@@ -230,11 +242,11 @@ impl Transaction {
         if self.is_prepared() {
             return Ok(Step::Wait);
         }
-        let known = |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
-            let there = self.partitions.get(topic);
-            there.is_some_and(|there| indexes.is_subset(there))
+        let is_added = |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
+            let added = self.partitions.get(topic);
+            added.is_some_and(|added| indexes.is_subset(added))
         };
-        if self.is_open() && partitions.iter().all(known) {
+        if self.is_open() && partitions.iter().all(is_added) {
             return Ok(Step::Known);
         }
         if !self.is_open() {
@@ -243,33 +255,37 @@ impl Transaction {
             self.started = now;
             self.protocol = protocol;
         }
-        // What has used an epoch for itself goes on so.
+        // Adding partitions never takes a transaction back to the classic protocol.
         self.protocol = self.protocol.max(protocol);
         for (topic, indexes) in partitions {
-            let there = self.partitions.entry(topic.clone()).or_default();
-            there.extend(indexes);
+            let added = self.partitions.entry(topic.clone()).or_default();
+            added.extend(indexes);
         }
         Ok(Step::Changed)
     }
 
-    pub(super) fn has(&self, topic: &str, partition: i32) -> bool {
-        let there = self.partitions.get(topic);
-        self.is_open() && there.is_some_and(|there| there.contains(&partition))
+    /// Returns whether a transaction is open and includes this partition.
+    pub(super) fn has/*>has_partition*/(&self, topic: &str, partition: i32) -> bool {
+        let added = self.partitions.get(topic);
+        self.is_open() && added.is_some_and(|added| added.contains(&partition))
     }
 
-    pub(super) fn end_by_client(&mut self, end: &End) -> Result<Step> {
+    /// Handles EndTxn under the protocol of the request.
+    pub(super) fn end_by_client/*>end_txn*/(&mut self, end: &End) -> Result<Step> {
         match end.protocol {
             Protocol::Classic => self.end_classic(end),
             Protocol::Epochs => self.end_with_epoch(end),
         }
     }
 
+    /// Handles EndTxn under the classic protocol, which keeps the epoch. A retry with the same
+    /// outcome succeeds.
     fn end_classic(&mut self, end: &End) -> Result<Step> {
         self.check(end.producer)?;
         match self.phase {
             Phase::Ongoing => {
-                // The epoch stays, however the partitions have joined. By the newer protocol's rule, they would refuse
-                // a marker of this epoch.
+                // The epoch stays, whichever protocol has added the partitions. Under KIP-890 they
+                // would refuse a marker with this epoch.
                 self.protocol = Protocol::Classic;
                 self.phase = Phase::Prepared {
                     committed: end.committed,
@@ -282,9 +298,11 @@ impl Transaction {
         }
     }
 
-    /// A repeated request carries the epoch before the bump; one with the present epoch is about
-    /// the next transaction, which may be aborted before it has any partition.
-    fn end_with_epoch(&mut self, end: &End) -> Result<Step> {
+    /// Handles EndTxn under KIP-890, which bumps the epoch.
+    ///
+    /// A retry carries the epoch before the bump. A request with the current epoch concerns the
+    /// next transaction, which may be aborted before it has any partition.
+    fn end_with_epoch/*>end_with_epoch_bump*/(&mut self, end: &End) -> Result<Step> {
         if !self.is_repeated_end(end.producer) {
             self.check(end.producer)?;
             return match (self.phase, end.committed) {
@@ -293,8 +311,8 @@ impl Transaction {
                 (Phase::Empty | Phase::Complete { .. }, true) => {
                     Err(Error::InvalidTransactionState)
                 }
-                // The Java client may end a transaction ahead of its records. That is not fenced: it
-                // comes again, and its records are there by then.
+                // The Java client may end a transaction before its records arrive. Don't fence it:
+                // it retries, and the records have arrived by then.
                 (Phase::Prepared { .. }, _) => Err(Error::ConcurrentTransactions),
             };
         }
@@ -304,11 +322,12 @@ impl Transaction {
                 if !self.is_spent() {
                     return Ok(Step::Known);
                 }
-                // It was aborted by time, and no id was at hand then.
+                // A timeout has aborted the transaction, and no spare producer id was available
+                // then.
                 self.rotate(end.fresh.ok_or(Error::Unavailable)?);
                 Ok(Step::Changed)
             }
-            // The coordinator has aborted it: clients recover from this one.
+            // The coordinator has aborted the transaction. Clients can recover from this error.
             Phase::Prepared { committed: false } | Phase::Complete { committed: false } => {
                 Err(Error::ProducerFenced)
             }
@@ -316,15 +335,18 @@ impl Transaction {
         }
     }
 
+    /// Returns whether an EndTxn from this producer concerns the transaction that has already
+    /// ended.
     fn is_repeated_end(&self, producer: Producer) -> bool {
         let ended = matches!(self.phase, Phase::Prepared { .. } | Phase::Complete { .. });
         ended && self.was(producer)
     }
 
-    /// Decides, under the epoch of the next transaction.
-    fn prepare(&mut self, committed: bool, fresh: Option<ProducerId>) -> Result<Step> {
+    /// Decides the outcome and bumps the epoch (KIP-890). If that exhausts the epochs, reserves
+    /// `spare_id` for the next transaction.
+    fn prepare(&mut self, committed: bool, spare_id: Option<ProducerId>) -> Result<Step> {
         if self.producer.epoch.0 >= EPOCH_MAX {
-            self.next = Some(fresh.ok_or(Error::Unavailable)?);
+            self.next = Some(spare_id.ok_or(Error::Unavailable)?);
         }
         self.protocol = Protocol::Epochs;
         self.last_epoch = Some(self.producer.epoch);
@@ -333,8 +355,9 @@ impl Transaction {
         Ok(Step::Prepared)
     }
 
-    /// What a client that ended a transaction writes with from now on.
-    pub(super) fn after_end(&self) -> Producer {
+    /// Returns the id and the epoch with which the client writes from now on, including a new id
+    /// that is not active yet.
+    pub(super) fn after_end/*>effective_producer*/(&self) -> Producer {
         match self.next {
             Some(id) => Producer {
                 id,
@@ -344,10 +367,11 @@ impl Transaction {
         }
     }
 
-    /// All markers are there.
+    /// Completes a prepared transaction whose markers are all written, and switches to the next
+    /// producer id if one is reserved.
     pub(super) fn complete(&mut self) {
         let Phase::Prepared { committed } = self.phase else {
-            panic!("only what is prepared is completed");
+            panic!("only a prepared transaction is completed");
         };
         let next = self.next;
         self.end();
@@ -357,8 +381,8 @@ impl Transaction {
         }
     }
 
-    /// The markers that a prepared transaction needs.
-    pub(super) fn mark(&self, id: &str) -> Option<Mark> {
+    /// Returns the markers to write, or `None` if the transaction is not prepared.
+    pub(super) fn mark/*>pending_markers*/(&self, id: &str) -> Option<Mark> {
         let Phase::Prepared { committed } = self.phase else {
             return None;
         };

@@ -1,4 +1,4 @@
-//! Partitions by topic.
+//! A set of partitions, as assigned to a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use corelog_base::TopicId;
 
 use crate::groups::standing::Held;
 
-/// Topics without partitions are not in it.
+/// A set of partitions, grouped by topic. It has no topic without partitions.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(in super::super) struct Assignment(BTreeMap<TopicId, BTreeSet<i32>>);
 
@@ -20,20 +20,21 @@ impl Assignment {
         partitions.is_some_and(|partitions| partitions.contains(&partition))
     }
 
-    /// Every partition, in order.
-    pub(in super::super) fn each(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
+    /// Returns every partition, in order.
+    pub(in super::super) fn each/*>iter*/(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
         let topics = self.0.iter();
         topics.flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
     }
 
+    /// Returns each topic with its partitions.
     pub(in super::super) fn topics(&self) -> impl Iterator<Item = (TopicId, &BTreeSet<i32>)> {
         self.0
             .iter()
             .map(|(topic, partitions)| (*topic, partitions))
     }
 
-    /// As a member is told.
-    pub(super) fn listed(&self) -> Vec<(TopicId, Vec<i32>)> {
+    /// Returns the partitions by topic, in the form of a heartbeat's reply.
+    pub(super) fn listed/*>to_topic_list*/(&self) -> Vec<(TopicId, Vec<i32>)> {
         self.topics()
             .map(|(topic, partitions)| (topic, partitions.iter().copied().collect()))
             .collect()
@@ -75,10 +76,10 @@ impl Held for Assignment {
 
 impl FromIterator<(TopicId, i32)> for Assignment {
     fn from_iter<I: IntoIterator<Item = (TopicId, i32)>>(iter: I) -> Self {
-        let mut all = Assignment::default();
+        let mut assignment = Assignment::default();
         for (topic, partition) in iter {
-            all.insert(topic, partition);
+            assignment.insert(topic, partition);
         }
-        all
+        assignment
     }
 }

@@ -1,4 +1,4 @@
-//! Who is to have which partitions.
+//! The server-side assignors, which compute a consumer group's target assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,23 +6,25 @@ use corelog_base::{CollectTree, TopicId};
 
 use super::Assignment;
 
-/// The assignors that there are, the default first.
-pub(super) const NAMES: [&str; 2] = ["uniform", "range"];
+/// The names of the supported assignors, with the default first.
+pub(super) const NAMES/*>ASSIGNOR_NAMES*/: [&str; 2] = ["uniform", "range"];
 
-/// How often the heterogeneous case looks for a better place of every partition; each look that
-/// moves something evens two loads out, so few are needed.
-const PASSES_MAX: usize = 64;
+/// The most passes over all partitions when subscriptions differ. Each move evens out two loads, so
+/// few passes are needed.
+const PASSES_MAX/*>BALANCING_PASSES_MAX*/: usize = 64;
 
-/// What an assignor works with.
-pub(super) struct Input<'a> {
-    /// Topics that each member reads, and that exist.
-    pub(super) members: &'a BTreeMap<String, BTreeSet<TopicId>>,
-    /// How many partitions each topic has.
-    pub(super) partitions: &'a BTreeMap<TopicId, u32>,
-    /// What each was to have before.
-    pub(super) before: &'a BTreeMap<String, Assignment>,
+/// The subscriptions, the topic sizes and the previous target from which an assignment is computed.
+pub(super) struct Input/*>AssignorInput*/<'a> {
+    /// The existing topics to which each member subscribes, by member id.
+    pub(super) members/*>subscriptions*/: &'a BTreeMap<String, BTreeSet<TopicId>>,
+    /// The number of partitions of each topic.
+    pub(super) partitions/*>partition_counts*/: &'a BTreeMap<TopicId, u32>,
+    /// The previous target assignment of each member.
+    pub(super) before/*>previous_target*/: &'a BTreeMap<String, Assignment>,
 }
 
+/// Computes each member's target assignment with the assignor `name`. An unknown name selects
+/// `uniform`.
 pub(super) fn assign(name: &str, input: &Input<'_>) -> BTreeMap<String, Assignment> {
     match name {
         "range" => range(input),
@@ -30,33 +32,34 @@ pub(super) fn assign(name: &str, input: &Input<'_>) -> BTreeMap<String, Assignme
     }
 }
 
-fn partitions(count: u32) -> impl Iterator<Item = i32> {
+fn partitions/*>partition_indexes*/(count: u32) -> impl Iterator<Item = i32> {
     (0..count).filter_map(|index| i32::try_from(index).ok())
 }
 
-fn readers<'a>(input: &'a Input<'_>, topic: TopicId) -> impl Iterator<Item = &'a String> + Clone {
+/// Returns the ids of the members that subscribe to a topic.
+fn readers/*>subscribers_of*/<'a>(input: &'a Input<'_>, topic: TopicId) -> impl Iterator<Item = &'a String> + Clone {
     let members = input.members.iter();
     members
         .filter(move |(_, topics)| topics.contains(&topic))
         .map(|(id, _)| id)
 }
 
-/// Of each topic, a run of neighbours to each member; topics of the same size and readers have the
-/// same partitions together.
-fn range(input: &Input<'_>) -> BTreeMap<String, Assignment> {
+/// Assigns a contiguous range of each topic to each subscriber. Topics with the same size and
+/// subscribers are divided in the same way.
+fn range/*>assign_range*/(input: &Input<'_>) -> BTreeMap<String, Assignment> {
     let mut target = nothing(input);
     for (topic, count) in input.partitions {
-        let readers: Vec<&String> = readers(input, *topic).collect();
-        if readers.is_empty() {
+        let subscribers: Vec<&String> = readers(input, *topic).collect();
+        if subscribers.is_empty() {
             continue;
         }
-        let each = *count as usize / readers.len();
-        let more = *count as usize % readers.len();
-        let mut left = partitions(*count);
-        for (index, reader) in readers.into_iter().enumerate() {
-            let share = each + usize::from(index < more);
-            for partition in left.by_ref().take(share) {
-                if let Some(assignment) = target.get_mut(reader) {
+        let quota = *count as usize / subscribers.len();
+        let remainder = *count as usize % subscribers.len();
+        let mut unassigned = partitions(*count);
+        for (index, subscriber) in subscribers.into_iter().enumerate() {
+            let share = quota + usize::from(index < remainder);
+            for partition in unassigned.by_ref().take(share) {
+                if let Some(assignment) = target.get_mut(subscriber) {
                     assignment.insert(*topic, partition);
                 }
             }
@@ -65,19 +68,21 @@ fn range(input: &Input<'_>) -> BTreeMap<String, Assignment> {
     target
 }
 
-fn nothing(input: &Input<'_>) -> BTreeMap<String, Assignment> {
+/// Returns an empty assignment for each member.
+fn nothing/*>empty_target*/(input: &Input<'_>) -> BTreeMap<String, Assignment> {
     let members = input.members.keys();
     members
         .map(|id| (id.clone(), Assignment::default()))
         .collect_tree()
 }
 
-/// Evenly, and as few partitions as possible change their place.
-fn uniform(input: &Input<'_>) -> BTreeMap<String, Assignment> {
+/// Spreads the partitions evenly over the members, and moves as few as possible.
+fn uniform/*>assign_uniform*/(input: &Input<'_>) -> BTreeMap<String, Assignment> {
     let mut owners: BTreeMap<(TopicId, i32), &String> = BTreeMap::new();
+    // Start from the previous target, as far as it is still valid.
     for (id, topics) in input.members {
-        let before = input.before.get(id).into_iter().flat_map(Assignment::each);
-        for (topic, partition) in before {
+        let previous = input.before.get(id).into_iter().flat_map(Assignment::each);
+        for (topic, partition) in previous {
             let count = input.partitions.get(&topic).copied().unwrap_or(0);
             let exists = u32::try_from(partition).is_ok_and(|index| index < count);
             if exists && topics.contains(&topic) {
@@ -91,8 +96,8 @@ fn uniform(input: &Input<'_>) -> BTreeMap<String, Assignment> {
     }
     let mut subscriptions = input.members.values();
     let first = subscriptions.next();
-    let same = subscriptions.all(|topics| Some(topics) == first);
-    if same {
+    let is_homogeneous = subscriptions.all(|topics| Some(topics) == first);
+    if is_homogeneous {
         level(input, &mut owners, &loads)
     } else {
         level_each(input, &mut owners, &mut loads)
@@ -106,17 +111,18 @@ fn uniform(input: &Input<'_>) -> BTreeMap<String, Assignment> {
     target
 }
 
-/// All read the same topics: the least loaded gets what is free, then what the most loaded has.
-fn level<'a>(
+/// Balances members that all have the same subscription. The least loaded gets the unassigned
+/// partitions, and then partitions of the most loaded.
+fn level/*>balance_homogeneous*/<'a>(
     input: &'a Input<'_>,
     owners: &mut BTreeMap<(TopicId, i32), &'a String>,
     loads: &BTreeMap<&'a String, usize>,
 ) {
     let mut by_load: BTreeSet<(usize, &String)> =
         loads.iter().map(|(id, n)| (*n, *id)).collect_tree();
-    let read = input.members.values().next();
+    let subscription = input.members.values().next();
     for (topic, count) in input.partitions {
-        if !read.is_some_and(|topics| topics.contains(topic)) {
+        if !subscription.is_some_and(|topics| topics.contains(topic)) {
             continue;
         }
         for partition in partitions(*count) {
@@ -132,27 +138,28 @@ fn level<'a>(
     for (partition, owner) in owners.iter() {
         owned.entry(owner).or_default().push(*partition);
     }
-    while let (Some((least, to)), Some((most, from))) = (by_load.first(), by_load.last())
-        && *most > *least + 1
+    while let (Some((min_load, to)), Some((max_load, from))) = (by_load.first(), by_load.last())
+        && *max_load > *min_load + 1
     {
-        let least = *least;
+        let min_load = *min_load;
         let to = *to;
-        let most = *most;
+        let max_load = *max_load;
         let from = *from;
         let Some(partition) = owned.get_mut(from).and_then(Vec::pop) else {
             break;
         };
         owned.entry(to).or_default().push(partition);
         owners.insert(partition, to);
-        by_load.remove(&(least, to));
-        by_load.remove(&(most, from));
-        by_load.insert((least + 1, to));
-        by_load.insert((most - 1, from));
+        by_load.remove(&(min_load, to));
+        by_load.remove(&(max_load, from));
+        by_load.insert((min_load + 1, to));
+        by_load.insert((max_load - 1, from));
     }
 }
 
-/// Members read different topics: each partition goes to the least loaded of its readers.
-fn level_each<'a>(
+/// Balances members with different subscriptions, by moving each partition to the least loaded
+/// subscriber of its topic.
+fn level_each/*>balance_heterogeneous*/<'a>(
     input: &'a Input<'_>,
     owners: &mut BTreeMap<(TopicId, i32), &'a String>,
     loads: &mut BTreeMap<&'a String, usize>,
@@ -160,20 +167,21 @@ fn level_each<'a>(
     for _ in 0..PASSES_MAX {
         let mut moved = false;
         for (topic, count) in input.partitions {
-            let readers: Vec<&String> = readers(input, *topic).collect();
+            let subscribers: Vec<&String> = readers(input, *topic).collect();
             for partition in partitions(*count) {
                 let load = |id: &&String| (loads.get(*id).copied().unwrap_or(0), (*id).clone());
-                let Some(least) = readers.iter().copied().min_by_key(load) else {
+                let Some(least_loaded) = subscribers.iter().copied().min_by_key(load) else {
                     continue;
                 };
                 let owner = owners.get(&(*topic, partition)).copied();
-                let of = |id: &String| loads.get(id).copied().unwrap_or(0);
-                if owner.is_none_or(|owner| of(owner) > of(least) + 1) {
+                let load_of = |id: &String| loads.get(id).copied().unwrap_or(0);
+                // A move between loads that differ by one would only swap them.
+                if owner.is_none_or(|owner| load_of(owner) > load_of(least_loaded) + 1) {
                     if let Some(load) = owner.and_then(|owner| loads.get_mut(owner)) {
                         *load -= 1;
                     }
-                    *loads.entry(least).or_default() += 1;
-                    owners.insert((*topic, partition), least);
+                    *loads.entry(least_loaded).or_default() += 1;
+                    owners.insert((*topic, partition), least_loaded);
                     moved = true;
                 }
             }

@@ -1,4 +1,4 @@
-//! Assignors: balance, stickiness, and nothing twice.
+//! Tests that assignments are balanced, sticky and exclusive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,8 @@ fn topic(index: u8) -> TopicId {
 }
 
 fn members(subscriptions: &[&[u8]]) -> BTreeMap<String, BTreeSet<TopicId>> {
-    let all = subscriptions.iter().enumerate();
-    all.map(|(index, topics)| {
+    let numbered = subscriptions.iter().enumerate();
+    numbered.map(|(index, topics)| {
         let topics = topics.iter().map(|t| topic(*t)).collect();
         (format!("m{index:04}"), topics)
     })
@@ -25,7 +25,7 @@ fn topics(counts: &[u32]) -> BTreeMap<TopicId, u32> {
     (0u8..).map(topic).zip(counts.iter().copied()).collect()
 }
 
-/// Every partition that has readers has one of them.
+/// Asserts that every subscribed partition is assigned to exactly one of its subscribers.
 fn check(input: &Input<'_>, target: &BTreeMap<String, Assignment>) {
     let mut seen = BTreeSet::new();
     for (id, assignment) in target {
@@ -34,11 +34,11 @@ fn check(input: &Input<'_>, target: &BTreeMap<String, Assignment>) {
             assert!(input.members[id].contains(&topic), "not a reader");
         }
     }
-    let read = |topic: &TopicId| input.members.values().any(|topics| topics.contains(topic));
+    let is_subscribed = |topic: &TopicId| input.members.values().any(|topics| topics.contains(topic));
     let expected: u32 = input
         .partitions
         .iter()
-        .filter(|(t, _)| read(t))
+        .filter(|(t, _)| is_subscribed(t))
         .map(|(_, n)| n)
         .sum();
     assert_eq!(seen.len(), expected as usize);
@@ -52,11 +52,11 @@ fn sizes(target: &BTreeMap<String, Assignment>) -> Vec<usize> {
 fn range_gives_neighbours() {
     let members = members(&[&[0, 1], &[0, 1]]);
     let partitions = topics(&[3, 3]);
-    let before = BTreeMap::new();
+    let previous = BTreeMap::new();
     let input = Input {
         members: &members,
         partitions: &partitions,
-        before: &before,
+        before: &previous,
     };
     let target = assign("range", &input);
     check(&input, &target);
@@ -72,11 +72,11 @@ fn uniform_moves_only_what_it_must() {
     let partitions = topics(&[100, 7]);
     let ten = members(&[&[0, 1][..]; 10]);
     let eleven = members(&[&[0, 1][..]; 11]);
-    let nothing = BTreeMap::new();
+    let empty = BTreeMap::new();
     let input = Input {
         members: &ten,
         partitions: &partitions,
-        before: &nothing,
+        before: &empty,
     };
     let first = assign("uniform", &input);
     check(&input, &first);
@@ -112,15 +112,15 @@ fn uniform_evens_out_among_readers_of_different_topics() {
         let subscriptions: Vec<&[u8]> = subscriptions.iter().map(Vec::as_slice).collect();
         let members = members(&subscriptions);
         let partitions = topics(&counts);
-        let before = BTreeMap::new();
+        let previous = BTreeMap::new();
         let input = Input {
             members: &members,
             partitions: &partitions,
-            before: &before,
+            before: &previous,
         };
         let target = assign("uniform", &input);
         check(&input, &target);
-        // Nobody could take a partition of one who has two more.
+        // No member could take a partition from one that has two more.
         for (id, assignment) in &target {
             for (topic, _) in assignment.each() {
                 let others = target

@@ -1,5 +1,6 @@
-//! Members of the classic protocol in a group of KIP-848, and groups that change from one to the
-//! other while they work: with the first member of the new protocol, and with its last.
+//! Serves classic members in a consumer group (KIP-848), and converts a live group between the two
+//! protocols. It is upgraded when the first member of the new protocol joins, and downgraded when
+//! the last one leaves.
 
 use bytes::Bytes;
 use corelog_base::CollectTree;
@@ -19,29 +20,29 @@ use crate::groups::standing::Held;
 use crate::groups::{Join, Joined, Leaver, Membership, Reply, Synced};
 use crate::{Error, Result, Topics};
 
-/// The newest version of what consumers say to each other.
+/// The highest supported version of the embedded consumer protocol.
 const PROTOCOL_VERSION_MAX: i16 = 3;
 
-/// The partitions of topics by name, as far as the topics exist.
-fn by_id<'a>(
+/// Converts partitions by topic name into an assignment by topic id. Omits topics that don't exist.
+fn by_id/*>resolve_topic_ids*/<'a>(
     named: impl Iterator<Item = ConsumerProtocolPartitions<'a>>,
     topics: &dyn Topics,
 ) -> Assignment {
-    let mut all = Assignment::default();
+    let mut assignment = Assignment::default();
     for topic in named {
         if let Some((id, _)) = topics.named(topic.topic) {
             for partition in topic.partitions.iter() {
-                all.insert(id, partition);
+                assignment.insert(id, partition);
             }
         }
     }
-    all
+    assignment
 }
 
-/// An assignment in the version that the member's subscription was said in.
-fn in_words(assignment: &Assignment, subscription: &[u8], topics: &dyn Topics) -> Bytes {
-    let said = subscription.first_chunk().copied().map(i16::from_be_bytes);
-    let version = said.unwrap_or(0).clamp(0, PROTOCOL_VERSION_MAX);
+/// Encodes an assignment for a classic member, in the protocol version of its `subscription`.
+fn in_words/*>encode_classic_assignment*/(assignment: &Assignment, subscription: &[u8], topics: &dyn Topics) -> Bytes {
+    let subscription_version = subscription.first_chunk().copied().map(i16::from_be_bytes);
+    let version = subscription_version.unwrap_or(0).clamp(0, PROTOCOL_VERSION_MAX);
     let named = assignment.topics().filter_map(|(id, partitions)| {
         Some(ConsumerProtocolPartitions {
             topic: topics.with_id(id)?.0,
@@ -55,57 +56,60 @@ fn in_words(assignment: &Assignment, subscription: &[u8], topics: &dyn Topics) -
     made(value.encode(version))
 }
 
-fn wishes(part: &Part) -> Option<Wishes> {
-    let (_, metadata) = part.protocols.first()?;
+/// Builds a classic member's metadata from the subscription in its first protocol. Returns `None`
+/// if that cannot be decoded.
+fn wishes/*>metadata_from_classic*/(classic_member: &Part) -> Option<Wishes> {
+    let (_, metadata) = classic_member.protocols.first()?;
     let subscription = ConsumerProtocolSubscription::decode(metadata).ok()?;
     Some(Wishes {
-        instance: part.instance.clone(),
+        instance: classic_member.instance.clone(),
         rack: subscription.rack_id.map(str::to_owned),
-        client: part.client.clone(),
+        client: classic_member.client.clone(),
         topics: subscription.topics.iter().map(str::to_owned).collect_tree(),
         pattern: None,
-        rebalance_ms: part.rebalance_ms,
+        rebalance_ms: classic_member.rebalance_ms,
         assignor: None,
         classic: Some(ClassicWishes {
-            session_ms: part.session_ms,
-            protocols: part.protocols.clone(),
+            session_ms: classic_member.session_ms,
+            protocols: classic_member.protocols.clone(),
         }),
     })
 }
 
 impl Consumer {
-    /// The group that a classic one becomes; None if its members' words are not understood. Nothing
-    /// is stored yet: see [`Consumer::follow`].
-    pub(in super::super) fn of_classic(classic: &Classic, topics: &dyn Topics) -> Option<Consumer> {
+    /// Converts a classic group. Returns `None` if a member's subscription or assignment cannot be
+    /// decoded. Nothing is stored until [`Consumer::follow`].
+    pub(in super::super) fn of_classic/*>from_classic*/(classic: &Classic, topics: &dyn Topics) -> Option<Consumer> {
         let mut group = Consumer::new(&classic.id);
         if classic.state() == State::Empty {
             return Some(group);
         }
         group.epoch = classic.generation();
         group.target_epoch = group.epoch;
-        for part in classic.parts() {
-            let wishes = wishes(&part)?;
-            let said = ConsumerProtocolAssignment::decode(&part.assignment);
-            let assigned = if part.assignment.is_empty() {
+        for classic_member in classic.parts() {
+            let metadata = wishes(&classic_member)?;
+            let decoded = ConsumerProtocolAssignment::decode(&classic_member.assignment);
+            let assigned = if classic_member.assignment.is_empty() {
                 Assignment::default()
             } else {
-                by_id(said.ok()?.assigned_partitions.iter(), topics)
+                by_id(decoded.ok()?.assigned_partitions.iter(), topics)
             };
-            group.note(&part.id, wishes);
-            group.target.insert(part.id.clone(), assigned.clone());
-            let standing = Standing {
+            group.note(&classic_member.id, metadata);
+            group.target.insert(classic_member.id.clone(), assigned.clone());
+            let current = Standing {
                 epoch: group.epoch,
                 previous: group.epoch,
                 assigned,
                 ..Standing::default()
             };
-            group.place(&part.id, standing.dated(group.epoch));
+            group.place(&classic_member.id, current.dated(group.epoch));
         }
         Some(group)
     }
 
-    /// It takes the place of the classic group that it was made of.
-    pub(in super::super) fn follow(&mut self, classic: &mut Classic, cx: &mut Cx<'_>) {
+    /// Dissolves the classic group from which this one was converted, and stores this group in its
+    /// place.
+    pub(in super::super) fn follow/*>replace_classic*/(&mut self, classic: &mut Classic, cx: &mut Cx<'_>) {
         classic.dissolve(cx);
         if classic.was_stored() {
             cx.store(no_classic_group(&self.id));
@@ -117,8 +121,8 @@ impl Consumer {
         }
     }
 
-    /// Leaves the records of all that is stored of it.
-    pub(in super::super) fn retell(&self, cx: &mut Cx<'_>) {
+    /// Emits all records of the group's state.
+    pub(in super::super) fn retell/*>snapshot*/(&self, cx: &mut Cx<'_>) {
         if !self.was_stored() {
             return;
         }
@@ -129,7 +133,9 @@ impl Consumer {
         }
     }
 
-    fn store_all(&self, cx: &mut Cx<'_>) {
+    /// Emits the records of the group's epochs, and of each member's metadata, target and current
+    /// assignment.
+    fn store_all/*>store_members_and_assignments*/(&self, cx: &mut Cx<'_>) {
         for (id, member) in &self.members {
             cx.store(records::wishes(&self.id, id, &member.wishes));
         }
@@ -143,9 +149,9 @@ impl Consumer {
         }
     }
 
-    /// What a classic group that follows this one is made of.
+    /// Builds the classic group that replaces this one once only classic members remain.
     pub(in super::super) fn to_classic(&self, cx: &Cx<'_>) -> Classic {
-        let parts = self.members.iter().filter_map(|(id, member)| {
+        let classic_members = self.members.iter().filter_map(|(id, member)| {
             let classic = member.wishes.classic.as_ref()?;
             let (_, subscription) = classic.protocols.first()?;
             let assigned = &member.standing.assigned;
@@ -163,22 +169,23 @@ impl Consumer {
         let oldest = epochs.clone().min();
         let newest = epochs.max();
         let generations = oldest.unwrap_or(self.epoch)..=newest.unwrap_or(self.epoch);
-        Classic::of_parts(&self.id, generations, parts.collect(), cx)
+        Classic::of_parts(&self.id, generations, classic_members.collect(), cx)
     }
 
-    /// JoinGroup: the member gets its epoch as a generation, and leads nobody.
+    /// Handles a classic member's JoinGroup. The member gets its epoch as the generation, and is
+    /// never the leader.
     pub(in super::super) fn classic_join(&mut self, join: &Join, cx: &mut Cx<'_>) -> Result<Reply> {
         join.check_session(cx)?;
         if join.member.is_empty() && join.instance.is_none() && join.abilities.takes_id {
             return Ok(Reply::JoinAs(cx.member_id(&join.client.id)));
         }
         let (protocol, metadata) = join.protocols.first().ok_or(Error::InconsistentProtocol)?;
-        let words = ConsumerProtocolSubscription::decode(metadata);
-        let words = words.map_err(|_| Error::InconsistentProtocol)?;
+        let subscription = ConsumerProtocolSubscription::decode(metadata);
+        let subscription = subscription.map_err(|_| Error::InconsistentProtocol)?;
         if join.protocol_type != crate::groups::classic::CONSUMER {
             return Err(Error::InconsistentProtocol);
         }
-        let owned = by_id(words.owned_partitions.iter(), cx.at.topics);
+        let owned = by_id(subscription.owned_partitions.iter(), cx.at.topics);
         let holder = join.instance.as_ref().map(|i| self.statics.get(i));
         match holder {
             Some(Some(holder)) if !join.member.is_empty() && *holder != join.member => {
@@ -188,9 +195,9 @@ impl Consumer {
             _ => {}
         }
         let members_max = cx.settings().members_max;
-        let full = u32::try_from(self.members.len()).is_ok_and(|n| n >= members_max);
-        let known = matches!(holder, Some(Some(_))) || self.members.contains_key(&join.member);
-        if full && !known {
+        let is_full = u32::try_from(self.members.len()).is_ok_and(|n| n >= members_max);
+        let is_member = matches!(holder, Some(Some(_))) || self.members.contains_key(&join.member);
+        if is_full && !is_member {
             return Err(Error::GroupFull);
         }
         let id = if join.member.is_empty() {
@@ -198,22 +205,22 @@ impl Consumer {
         } else {
             join.member.clone()
         };
-        let part = Part::of_join(&id, join);
-        let wished = wishes(&part).ok_or(Error::InconsistentProtocol)?;
+        let classic_member = Part::of_join(&id, join);
+        let member_metadata = wishes(&classic_member).ok_or(Error::InconsistentProtocol)?;
         self.holds.refuse(&id, Error::FencedMemberEpoch, cx);
-        let entry = self.enter(&id, join.instance.as_deref(), cx);
-        let wished = self.want(&id, wished, entry, cx);
-        let looked = self.look(cx);
-        if entry == Entry::New || wished || looked {
+        let join_kind = self.enter(&id, join.instance.as_deref(), cx);
+        let subscription_changed = self.want(&id, member_metadata, join_kind, cx);
+        let topics_changed = self.look(cx);
+        if join_kind == Entry::New || subscription_changed || topics_changed {
             self.bump(cx);
         }
         self.aim(cx);
         self.reconcile(&id, Some(&owned), cx);
         self.touch(&id, cx);
         self.await_classic(&id, cx);
-        let standing = self.members.get(&id).map(|m| m.standing.epoch);
+        let epoch = self.members.get(&id).map(|m| m.standing.epoch);
         Ok(Reply::Joined(Joined {
-            generation: standing.unwrap_or_default(),
+            generation: epoch.unwrap_or_default(),
             protocol_type: join.protocol_type.clone(),
             protocol: protocol.clone(),
             leader: String::new(),
@@ -223,8 +230,9 @@ impl Consumer {
         }))
     }
 
-    /// The member, if it speaks the classic protocol and is in its generation.
-    fn classic_member(&self, membership: &Membership) -> Result<&Member> {
+    /// Returns the member that sent a request, if it uses the classic protocol, owns its instance
+    /// id, and has the right generation.
+    fn classic_member/*>validate_classic_member*/(&self, membership: &Membership) -> Result<&Member> {
         if let Some(instance) = &membership.instance {
             let holder = self.statics.get(instance).ok_or(Error::UnknownMember)?;
             if *holder != membership.member {
@@ -241,13 +249,15 @@ impl Consumer {
         }
     }
 
-    /// It has as long as it asked for to join again, or to ask for its assignment.
-    fn await_classic(&mut self, id: &str, cx: &mut Cx<'_>) {
+    /// Starts the rebalance timeout within which a classic member must join again or request its
+    /// assignment.
+    fn await_classic/*>start_rejoin_timer*/(&mut self, id: &str, cx: &mut Cx<'_>) {
         if let Some(member) = self.members.get_mut(id) {
             member.rejoin_by = Some(cx.wake_in(member.rebalance()));
         }
     }
 
+    /// Handles a classic member's SyncGroup, and returns its current assignment.
     pub(in super::super) fn classic_sync(
         &mut self,
         membership: &Membership,
@@ -270,8 +280,10 @@ impl Consumer {
         Ok(Reply::Synced(synced))
     }
 
-    /// Tells the member to join again when there is something for it to do, and gives it its time for
-    /// that. Nothing is stored: members of KIP-848 look after the topics and the target.
+    /// Handles a classic member's Heartbeat. If the member has to reconcile, returns
+    /// `RebalanceInProgress` and starts its rebalance timeout.
+    ///
+    /// Nothing is stored. The heartbeats of the other members refresh the topics and the target.
     pub(in super::super) fn classic_heartbeat(
         &mut self,
         membership: &Membership,
@@ -280,22 +292,22 @@ impl Consumer {
         self.classic_member(membership)?;
         self.touch(&membership.member, cx);
         let member = self.classic_member(membership)?;
-        let standing = &member.standing;
+        let current = &member.standing;
         let waits_for_others = || {
-            let nothing = Assignment::default();
-            let target = self.target.get(&membership.member).unwrap_or(&nothing);
-            let wanted = target.minus(&standing.assigned);
-            wanted
+            let empty = Assignment::default();
+            let target = self.target.get(&membership.member).unwrap_or(&empty);
+            let pending = target.minus(&current.assigned);
+            pending
                 .each()
                 .all(|partition| self.owners.contains_key(&partition))
         };
-        let rejoins = match standing.phase {
-            _ if standing.epoch < self.epoch => true,
+        let must_rejoin = match current.phase {
+            _ if current.epoch < self.epoch => true,
             Phase::Stable => false,
             Phase::Unrevoked => true,
             Phase::Unreleased => !waits_for_others(),
         };
-        if !rejoins {
+        if !must_rejoin {
             return Ok(Reply::Done);
         }
         if member.rejoin_by.is_none() {
@@ -304,29 +316,30 @@ impl Consumer {
         Err(Error::RebalanceInProgress)
     }
 
-    pub(in super::super) fn classic_leave(&mut self, leavers: &[Leaver], cx: &mut Cx<'_>) -> Reply {
+    /// Handles LeaveGroup, and returns the outcome for each member.
+    pub(in super::super) fn classic_leave(&mut self, members: &[Leaver], cx: &mut Cx<'_>) -> Reply {
         let mut outcomes = Vec::new();
-        for leaver in leavers {
-            let holder = leaver
+        for leaving in members {
+            let holder = leaving
                 .instance
                 .as_ref()
                 .map(|i| self.statics.get(i).cloned());
             let id = match holder {
                 Some(None) => Err(Error::UnknownMember),
-                Some(Some(holder)) if leaver.member.is_empty() || holder == leaver.member => {
+                Some(Some(holder)) if leaving.member.is_empty() || holder == leaving.member => {
                     Ok(holder)
                 }
                 Some(Some(_)) => Err(Error::FencedInstance),
-                None => Ok(leaver.member.clone()),
+                None => Ok(leaving.member.clone()),
             };
-            let known = id.and_then(|id| {
+            let member_id = id.and_then(|id| {
                 if self.members.contains_key(&id) {
                     Ok(id)
                 } else {
                     Err(Error::UnknownMember)
                 }
             });
-            outcomes.push(known.map(|id| self.remove(&id, cx)));
+            outcomes.push(member_id.map(|id| self.remove(&id, cx)));
         }
         if outcomes.iter().any(Result::is_ok) {
             self.shrunk(cx);

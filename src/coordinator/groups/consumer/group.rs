@@ -1,4 +1,5 @@
-//! The group: its members, its target, and who has what.
+//! The state of a consumer group: its members, its target assignment, and the owner of each
+//! partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,33 +12,40 @@ use crate::groups::cx::Cx;
 use crate::groups::{Commit, DescribedConsumer, DescribedConsumerMember, Membership, Viewer};
 use crate::{Error, Result, Topics};
 
+/// A consumer group (KIP-848), whose partitions the coordinator assigns.
 #[derive(Default)]
-pub(in super::super) struct Consumer {
+pub(in super::super) struct Consumer/*>ConsumerGroup*/ {
     pub(in super::super) id: String,
-    /// Raised by every change that the target depends on.
+    /// The group epoch, which every change that affects the target assignment bumps.
     pub(super) epoch: i32,
-    /// When the epoch was raised last; if nobody is left, that is when the last one went.
-    pub(super) since: TimestampMs,
-    /// Of the topics that are read, as of the epoch.
-    pub(super) hash: i64,
-    /// The epoch that the target was made for.
+    /// The time of the last epoch bump. In an empty group, that is when the last member left.
+    pub(super) since/*>epoch_bumped_at*/: TimestampMs,
+    /// The hash of the subscribed topics' names, ids and sizes at the current epoch.
+    pub(super) hash/*>topics_hash*/: i64,
+    /// The group epoch for which the target assignment was computed.
     pub(super) target_epoch: i32,
+    /// The target assignment, by member id.
     pub(super) target: BTreeMap<String, Assignment>,
     pub(super) members: BTreeMap<String, Member>,
-    /// Members by the instance of a static member.
-    pub(super) statics: BTreeMap<String, String>,
-    /// The topics that each pattern matched when it was looked at last.
-    pub(super) patterns: BTreeMap<String, BTreeSet<String>>,
+    /// The member id of each static member, by instance id.
+    pub(super) statics/*>static_members*/: BTreeMap<String, String>,
+    /// The topics that each subscribed pattern matched when it was last resolved.
+    pub(super) patterns/*>resolved_patterns*/: BTreeMap<String, BTreeSet<String>>,
+    /// The id of the member that owns each partition, including partitions that it still has to
+    /// revoke.
     pub(super) owners: BTreeMap<(TopicId, i32), String>,
-    /// Topics were made, grown or deleted since the group looked at them.
+    /// Whether topics, subscriptions or ACLs may have changed since the topics were last refreshed.
     pub(super) topics_changed: bool,
-    /// Of the last heartbeat. As in Kafka, patterns are matched with the ACLs of the member whose heartbeat finds them due.
+    /// The client identity of the last heartbeat. As in Kafka, patterns are matched with the ACLs
+    /// of the member whose heartbeat triggers the refresh.
     pub(super) viewer: Option<Viewer>,
-    /// While the group is loaded: where members stand whose wishes have yet to come.
-    pub(super) nameless: BTreeMap<String, Standing>,
-    pub(super) holds: Holds,
-    /// No member is lost before this. So the end of a hold needs no look at all members.
-    pub(super) due: Option<Monotonic>,
+    /// The current assignments that were replayed before their member's metadata. Used only while
+    /// loading.
+    pub(super) nameless/*>assignments_without_member*/: BTreeMap<String, Standing>,
+    pub(super) holds/*>held_heartbeats*/: Holds,
+    /// A lower bound of all members' deadlines. With it, the end of a held heartbeat needs no scan
+    /// of the members.
+    pub(super) due/*>earliest_expiry*/: Option<Monotonic>,
 }
 
 impl Consumer {
@@ -57,54 +65,59 @@ impl Consumer {
         self.members.is_empty()
     }
 
+    /// Returns whether the group has records in the log, which is so from its first epoch on.
     pub(in super::super) fn was_stored(&self) -> bool {
         self.epoch > 0
     }
 
-    /// Every member speaks the classic protocol, and there are some.
-    pub(in super::super) fn is_classic(&self) -> bool {
+    /// Returns whether the group has members, and all use the classic protocol.
+    pub(in super::super) fn is_classic/*>has_only_classic_members*/(&self) -> bool {
         let mut members = self.members.values();
         !self.members.is_empty() && members.all(|member| member.wishes.classic.is_some())
     }
 
+    /// Returns Kafka's name of the group's state.
     pub(in super::super) fn state(&self) -> &'static str {
-        let settled = |member: &Member| member.standing.is_settled(self.target_epoch);
+        let is_reconciled = |member: &Member| member.standing.is_settled(self.target_epoch);
         if self.members.is_empty() {
             "Empty"
         } else if self.epoch > self.target_epoch {
             "Assigning"
-        } else if !self.members.values().all(settled) {
+        } else if !self.members.values().all(is_reconciled) {
             "Reconciling"
         } else {
             "Stable"
         }
     }
 
-    pub(in super::super) fn note_topics(&mut self) {
+    /// Marks the subscribed topics as needing a refresh.
+    pub(in super::super) fn note_topics/*>mark_topics_changed*/(&mut self) {
         self.topics_changed = true;
     }
 
+    /// Returns whether any member subscribes to a topic, by name or by pattern.
     pub(in super::super) fn subscribes(&self, topic: &str) -> bool {
         self.members
             .keys()
             .any(|id| self.wanted(id).any(|name| name == topic))
     }
 
+    /// Returns the topic of each partition that a member owns, with repeats.
     pub(in super::super) fn assigned_topics(&self) -> impl Iterator<Item = TopicId> {
         self.owners.keys().map(|(topic, _)| *topic)
     }
 
-    /// The names of the topics that a member reads.
-    pub(super) fn wanted(&self, id: &str) -> impl Iterator<Item = &String> {
-        let wishes = self.members.get(id).map(|member| &member.wishes);
-        let named = wishes.into_iter().flat_map(|wishes| &wishes.topics);
-        let pattern = wishes.and_then(|wishes| wishes.pattern.as_ref());
+    /// Returns the names of the topics to which a member subscribes, by name or by pattern.
+    pub(super) fn wanted/*>subscribed_topics*/(&self, id: &str) -> impl Iterator<Item = &String> {
+        let metadata = self.members.get(id).map(|member| &member.wishes);
+        let named = metadata.into_iter().flat_map(|metadata| &metadata.topics);
+        let pattern = metadata.and_then(|metadata| metadata.pattern.as_ref());
         let matched = pattern.and_then(|pattern| self.patterns.get(pattern));
         named.chain(matched.into_iter().flatten())
     }
 
-    /// A member of this epoch, for a commit or a look at offsets.
-    pub(in super::super) fn check(&self, membership: &Membership) -> Result<()> {
+    /// Checks that an offset commit or fetch comes from a member in its current epoch.
+    pub(in super::super) fn check/*>validate_member*/(&self, membership: &Membership) -> Result<()> {
         let member = self.members.get(&membership.member);
         let member = member.ok_or(Error::UnknownMember)?;
         match (
@@ -117,8 +130,10 @@ impl Consumer {
         }
     }
 
-    /// Whether offsets may be committed: by a member in its epoch, or in an older one for partitions
-    /// that it had by then and still has (KIP-1251). Its heartbeat may be under way.
+    /// Checks whether offsets may be committed.
+    ///
+    /// A member may also commit in an older epoch, for partitions that it has owned since then
+    /// (KIP-1251). The heartbeat with its new epoch may still be in flight.
     pub(in super::super) fn check_commit(
         &self,
         commit: &Commit,
@@ -138,15 +153,16 @@ impl Consumer {
             partitions.map(|partition| (topic.id, partition.partition))
         });
         let since = &member.standing.since;
-        let had = |partition| since.get(&partition).is_some_and(|since| *since <= epoch);
-        if epoch < member.standing.epoch && partitions.all(had) {
+        let was_owned = |partition| since.get(&partition).is_some_and(|since| *since <= epoch);
+        if epoch < member.standing.epoch && partitions.all(was_owned) {
             Ok(())
         } else {
             checked
         }
     }
 
-    /// Since when its offsets count as unused, if nobody is left.
+    /// Returns when the last member left, or `None` if the group has members. Offset retention
+    /// counts from then.
     pub(in super::super) fn empty_since(&self) -> Option<TimestampMs> {
         self.members.is_empty().then_some(self.since)
     }
@@ -155,8 +171,8 @@ impl Consumer {
         self.epoch
     }
 
-    /// The records that say that the group is gone.
-    pub(in super::super) fn bury(&mut self, cx: &mut Cx<'_>) {
+    /// Removes all members, and emits the tombstones that delete the group.
+    pub(in super::super) fn bury/*>store_tombstones*/(&mut self, cx: &mut Cx<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             self.remove(&id, cx);
@@ -168,8 +184,9 @@ impl Consumer {
         cx.store(records::no_epoch(&self.id));
     }
 
+    /// Describes the group and its members for ConsumerGroupDescribe.
     pub(in super::super) fn describe(&self, topics: &dyn Topics) -> DescribedConsumer {
-        let tell = |assignment: &Assignment| {
+        let with_names = |assignment: &Assignment| {
             let named = assignment.topics();
             named
                 .map(|(id, partitions)| {
@@ -179,20 +196,20 @@ impl Consumer {
                 })
                 .collect()
         };
-        let nothing = Assignment::default();
+        let empty = Assignment::default();
         let members = self.members.iter().map(|(id, member)| {
-            let wishes = &member.wishes;
+            let metadata = &member.wishes;
             DescribedConsumerMember {
                 id: id.clone(),
-                instance: wishes.instance.clone(),
-                rack: wishes.rack.clone(),
+                instance: metadata.instance.clone(),
+                rack: metadata.rack.clone(),
                 epoch: member.standing.epoch,
-                client: wishes.client.clone(),
-                topics: wishes.topics.iter().cloned().collect(),
-                pattern: wishes.pattern.clone(),
-                assigned: tell(&member.standing.assigned),
-                target: tell(self.target.get(id).unwrap_or(&nothing)),
-                classic: wishes.classic.is_some(),
+                client: metadata.client.clone(),
+                topics: metadata.topics.iter().cloned().collect(),
+                pattern: metadata.pattern.clone(),
+                assigned: with_names(&member.standing.assigned),
+                target: with_names(self.target.get(id).unwrap_or(&empty)),
+                classic: metadata.classic.is_some(),
             }
         });
         DescribedConsumer {

@@ -1,7 +1,8 @@
-//! Heartbeats whose answers wait for news, so that assignments are pushed.
+//! Holds the replies to heartbeats until an assignment changes, so that assignments are pushed.
 //!
-//! A heartbeat is held only if its member has exactly its assignment, in its epoch. The first change of either is the
-//! answer. Holds are not stored: the host answers those of a coordinator that it drops.
+//! A heartbeat is held only if its member has exactly its assignment and its epoch. The first
+//! change of either ends the hold. Holds are not stored: when the host drops a coordinator, it
+//! replies to them itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,55 +14,61 @@ use crate::groups::cx::Cx;
 use crate::groups::{Beat, Reply};
 use crate::{Error, Token};
 
-/// One per member at most.
+/// The heartbeats of a group whose replies are held, at most one per member.
 #[derive(Default)]
-pub(super) struct Holds {
+pub(super) struct Holds/*>HeldHeartbeats*/ {
+    /// The token and the deadline of each held heartbeat, by member id.
     by_member: BTreeMap<String, (Token, Monotonic)>,
-    by_end: BTreeSet<(Monotonic, String)>,
-    /// In this step the target has changed, or a partition has become free.
-    has_news: bool,
+    /// The ids of the waiting members, ordered by deadline.
+    by_end/*>by_deadline*/: BTreeSet<(Monotonic, String)>,
+    /// Whether the current step has changed the target or has released a partition.
+    has_news/*>needs_reconcile*/: bool,
 }
 
 impl Holds {
-    /// The member has no other hold.
+    /// Holds a member's heartbeat for at most `limit`. The member must have no other held
+    /// heartbeat.
     pub(super) fn add(&mut self, id: String, token: Token, limit: Duration, cx: &Cx<'_>) {
         let settings = cx.settings();
-        // A member counts its session from its last heartbeat that was answered. So the next answer must come within
-        // that session.
+        // A member counts its session from the last heartbeat that got a reply. So the next reply
+        // must arrive within that session.
         let interval = settings.consumer_heartbeat;
         let spare = settings.consumer_session.saturating_sub(interval);
-        let end = cx.now() + limit.min(interval).min(spare / 2);
-        self.by_end.insert((end, id.clone()));
-        let before = self.by_member.insert(id, (token, end));
-        assert!(before.is_none(), "a heartbeat ends the hold before it");
+        let deadline = cx.now() + limit.min(interval).min(spare / 2);
+        self.by_end.insert((deadline, id.clone()));
+        let previous = self.by_member.insert(id, (token, deadline));
+        assert!(previous.is_none(), "a heartbeat ends the hold before it");
     }
 
-    pub(super) fn note_news(&mut self) {
+    /// Requests that the waiting members be reconciled at the end of this step.
+    pub(super) fn note_news/*>request_reconcile*/(&mut self) {
         self.has_news = true;
     }
 
-    /// Answers the member's held heartbeat with an error, if there is one.
-    pub(super) fn refuse(&mut self, id: &str, error: Error, cx: &mut Cx<'_>) {
+    /// Replies with an error to the member's held heartbeat, if it has one.
+    pub(super) fn refuse/*>fail*/(&mut self, id: &str, error: Error, cx: &mut Cx<'_>) {
         if let Some(token) = self.take(id) {
             cx.reply(token, Err(error));
         }
     }
 
+    /// Removes the member's held heartbeat, and returns its token.
     fn take(&mut self, id: &str) -> Option<Token> {
-        let (id, (token, end)) = self.by_member.remove_entry(id)?;
-        self.by_end.remove(&(end, id));
+        let (id, (token, deadline)) = self.by_member.remove_entry(id)?;
+        self.by_end.remove(&(deadline, id));
         Some(token)
     }
 }
 
 impl Consumer {
-    pub(in super::super) fn has_holds(&self) -> bool {
+    pub(in super::super) fn has_holds/*>has_held_heartbeats*/(&self) -> bool {
         !self.holds.by_member.is_empty()
     }
 
-    /// Ends each step: answers the held heartbeats that the step concerns, and sets the timer. After a step that has
-    /// changed nothing, it stores nothing and looks at no member.
+    /// Ends a step: replies to the held heartbeats that it affects, and sets the timer. If the step
+    /// changed nothing, this stores nothing and visits no member.
     pub(in super::super) fn finish_step(&mut self, cx: &mut Cx<'_>) {
+        // Waiting members send no heartbeat that would trigger a new target, so compute it now.
         if self.has_holds() {
             if self.look(cx) {
                 self.bump(cx);
@@ -69,43 +76,45 @@ impl Consumer {
             self.aim(cx);
         }
         if std::mem::take(&mut self.holds.has_news) {
-            let held: Vec<String> = self.holds.by_member.keys().cloned().collect();
-            for id in held {
+            let waiting: Vec<String> = self.holds.by_member.keys().cloned().collect();
+            for id in waiting {
                 self.push(&id, cx);
             }
         }
-        // Until here, only the deadlines of members have asked for the timer.
+        // Up to this point, only the deadlines of members have set the timer.
         self.due = self.due.into_iter().chain(cx.wake).min();
-        let end = self.holds.by_end.first().map(|(end, _)| *end);
-        if let Some(next) = self.due.into_iter().chain(end).min() {
+        let deadline = self.holds.by_end.first().map(|(deadline, _)| *deadline);
+        if let Some(next) = self.due.into_iter().chain(deadline).min() {
             cx.wake_at(next);
         }
     }
 
-    /// The member has said nothing new. So it releases nothing here, and its session is not prolonged.
-    fn push(&mut self, id: &str, cx: &mut Cx<'_>) {
+    /// Reconciles a waiting member, and replies if its assignment or epoch changes. The member has
+    /// sent nothing new, so it releases no partition and its session is not extended.
+    fn push/*>push_assignment*/(&mut self, id: &str, cx: &mut Cx<'_>) {
         let epoch = |group: &Self| group.members.get(id).map(|member| member.standing.epoch);
-        let before = epoch(self);
-        if self.reconcile(id, None, cx) || epoch(self) != before {
+        let previous = epoch(self);
+        if self.reconcile(id, None, cx) || epoch(self) != previous {
             self.end_hold(id, cx);
         }
     }
 
-    /// Answers the member's held heartbeat, if there is one.
+    /// Replies to the member's held heartbeat, if it has one, with its current assignment.
     pub(super) fn end_hold(&mut self, id: &str, cx: &mut Cx<'_>) {
         if let Some(token) = self.holds.take(id) {
-            let told = self.members.get(id).map(|member| Beat {
+            let reply = self.members.get(id).map(|member| Beat {
                 member: id.to_owned(),
                 epoch: member.standing.epoch,
                 assignment: Some(member.standing.assigned.listed()),
             });
-            cx.reply(token, told.map(Reply::Beat).ok_or(Error::UnknownMember));
+            cx.reply(token, reply.map(Reply::Beat).ok_or(Error::UnknownMember));
         }
     }
 
+    /// Replies to the held heartbeats whose deadline has passed.
     pub(super) fn end_due_holds(&mut self, cx: &mut Cx<'_>) {
-        while let Some((end, id)) = self.holds.by_end.first().cloned()
-            && end <= cx.now()
+        while let Some((deadline, id)) = self.holds.by_end.first().cloned()
+            && deadline <= cx.now()
         {
             self.end_hold(&id, cx);
         }

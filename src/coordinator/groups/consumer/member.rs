@@ -1,4 +1,4 @@
-//! A member of a group of KIP-848.
+//! A member of a consumer group (KIP-848).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,8 +12,8 @@ pub(super) use crate::groups::standing::Phase;
 use crate::groups::standing::{self, AWAY, Seat};
 
 impl Phase {
-    /// As it is stored.
-    pub(super) fn number(self) -> i8 {
+    /// Returns the number under which a consumer group's records store this state.
+    pub(super) fn number/*>to_consumer_code*/(self) -> i8 {
         match self {
             Phase::Stable => 0,
             Phase::Unrevoked => 1,
@@ -21,8 +21,9 @@ impl Phase {
         }
     }
 
-    pub(super) fn of(number: i8) -> Phase {
-        match number {
+    /// Decodes a member's state from a consumer group's record. An unknown number means stable.
+    pub(super) fn of/*>from_consumer_code*/(code: i8) -> Phase {
+        match code {
             1 => Phase::Unrevoked,
             2 => Phase::Unreleased,
             _ => Phase::Stable,
@@ -30,58 +31,64 @@ impl Phase {
     }
 }
 
-/// What a member wants, as it said last.
+/// The subscription and the settings that a member has last sent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(in super::super) struct Wishes {
+pub(in super::super) struct Wishes/*>ConsumerMemberMetadata*/ {
+    /// The `group.instance.id` of a static member.
     pub(super) instance: Option<String>,
     pub(super) rack: Option<String>,
     pub(super) client: Client,
+    /// The topics that are subscribed by name.
     pub(super) topics: BTreeSet<String>,
+    /// The regular expression of the subscribed topics.
     pub(super) pattern: Option<String>,
-    pub(super) rebalance_ms: i32,
+    pub(super) rebalance_ms/*>rebalance_timeout_ms*/: i32,
+    /// The name of the preferred server-side assignor.
     pub(super) assignor: Option<String>,
-    /// It speaks JoinGroup and SyncGroup.
+    /// The additional metadata of a member that uses JoinGroup and SyncGroup.
     pub(super) classic: Option<ClassicWishes>,
 }
 
-/// What a member of the classic protocol says of itself.
+/// The session timeout and the protocols from a classic member's JoinGroup.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in super::super) struct ClassicWishes {
-    pub(super) session_ms: i32,
+pub(in super::super) struct ClassicWishes/*>ClassicJoinMetadata*/ {
+    pub(super) session_ms/*>session_timeout_ms*/: i32,
     pub(super) protocols: Vec<(String, Bytes)>,
 }
 
-/// Where a member stands.
-pub(super) type Standing = standing::Standing<Assignment>;
+/// A member's epoch, its assigned partitions, and those that it must revoke.
+pub(super) type Standing/*>CurrentPartitions*/ = standing::Standing<Assignment>;
 
+/// A member of a consumer group, with its assignment and its deadlines.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(in super::super) struct Member {
-    pub(super) wishes: Wishes,
-    pub(super) standing: Standing,
-    /// When it is lost if nothing is heard of it.
-    pub(super) deadline: Monotonic,
-    /// When it is lost if it has not let go of what it is to let go of.
+pub(in super::super) struct Member/*>ConsumerMember*/ {
+    pub(super) wishes/*>metadata*/: Wishes,
+    pub(super) standing/*>current*/: Standing,
+    /// The time at which the member is removed unless it sends a heartbeat.
+    pub(super) deadline/*>session_deadline*/: Monotonic,
+    /// The time at which the member is removed unless it has revoked its partitions.
     pub(super) revoke_by: Option<Monotonic>,
-    /// Of the classic protocol: when it is lost if it has not joined again, or not asked for its
-    /// assignment. It keeps what it has until then, however often it is heard of.
+    /// The time at which a classic member is removed unless it has joined again or requested its
+    /// assignment. It keeps its partitions until then, and heartbeats do not extend the time.
     pub(super) rejoin_by: Option<Monotonic>,
 }
 
 impl Member {
-    pub(super) fn rebalance(&self) -> Duration {
+    pub(super) fn rebalance/*>rebalance_timeout*/(&self) -> Duration {
         Duration::from_millis(u64::try_from(self.wishes.rebalance_ms).unwrap_or(0))
     }
 
-    /// When it is lost, unless it does something before that.
-    pub(super) fn due(&self) -> Monotonic {
-        let others = self.revoke_by.into_iter().chain(self.rejoin_by);
-        others.fold(self.deadline, Monotonic::min)
+    /// Returns the earliest of the deadlines at which the member is removed.
+    pub(super) fn due/*>expires_at*/(&self) -> Monotonic {
+        let rebalance_deadlines = self.revoke_by.into_iter().chain(self.rejoin_by);
+        rebalance_deadlines.fold(self.deadline, Monotonic::min)
     }
 
-    /// What nobody else may have meanwhile.
-    pub(super) fn holds(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
-        let standing = &self.standing;
-        standing.assigned.each().chain(standing.revoking.each())
+    /// Returns the partitions that no other member may get: those assigned, and those not yet
+    /// revoked.
+    pub(super) fn holds/*>owned_partitions*/(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
+        let current = &self.standing;
+        current.assigned.each().chain(current.revoking.each())
     }
 }
 
@@ -93,7 +100,7 @@ impl Seat for Member {
     }
 
     fn is_released(&self) -> bool {
-        // One of the classic protocol does not say that it will be back.
+        // A classic member cannot announce a temporary leave, so it can always be replaced.
         self.standing.epoch == AWAY || self.wishes.classic.is_some()
     }
 }

@@ -1,10 +1,13 @@
-//! Groups of KIP-848: every member heartbeats, and the coordinator assigns.
+//! Consumer groups (KIP-848): members send heartbeats, and the coordinator assigns partitions.
 //!
-//! A change of members, subscriptions or topics raises the *group epoch*. From it follows a *target*:
-//! who is to have which partitions. Each member is brought to it on its own, by heartbeats: first it
-//! gives up what is no longer its own, then it gets what others have given up. A partition has an
-//! owner from the moment that it is handed out until its owner has said that it let go, so no two
-//! members have it at a time, and nobody stops for a change that is not about him.
+//! A change of members, subscriptions or topics bumps the *group epoch*. For each epoch the
+//! coordinator computes a *target assignment*. Each member is reconciled with it separately, by its
+//! heartbeats: it first revokes the partitions that it loses, and then gets those that others have
+//! released.
+//!
+//! A partition has an owner from its assignment until that member confirms the revocation. So no
+//! two members own it at the same time, and a change does not stop the members that it does not
+//! affect.
 
 mod assignment;
 mod assignor;
@@ -14,7 +17,7 @@ mod heartbeat;
 mod holds;
 mod member;
 mod pattern;
-mod places;
+mod places/*>membership*/;
 mod reconcile;
 mod records;
 mod replay;

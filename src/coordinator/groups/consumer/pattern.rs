@@ -5,23 +5,25 @@ use std::collections::BTreeSet;
 use crate::groups::Viewer;
 use crate::{Kind, Result, Topics, pattern::whole};
 
-/// The topics whose whole name the pattern matches. Those of the broker's own are for whoever names them. A topic
-/// that the viewer may not describe is left out, without an error.
+/// Returns the topics whose whole name matches a pattern.
+///
+/// Internal topics must be subscribed by name. A topic that the viewer may not describe is omitted,
+/// without an error.
 ///
 /// # Errors
-/// `InvalidRegularExpression`, also for one that is too large.
-pub(super) fn matches(
+/// `InvalidRegularExpression` if the pattern is malformed or too large.
+pub(super) fn matches/*>matching_topics*/(
     pattern: &str,
     viewer: Option<&Viewer>,
     topics: &dyn Topics,
 ) -> Result<BTreeSet<String>> {
-    let whole = whole(pattern)?;
-    let mut found = BTreeSet::new();
+    let regex = whole(pattern)?;
+    let mut matched = BTreeSet::new();
     topics.each(&mut |name, _, _| {
         let is_visible = || viewer.is_none_or(|viewer| topics.is_visible(viewer, name));
-        if Kind::of_topic(name).is_none() && whole.is_match(name) && is_visible() {
-            found.insert(name.to_owned());
+        if Kind::of_topic(name).is_none() && regex.is_match(name) && is_visible() {
+            matched.insert(name.to_owned());
         }
     });
-    Ok(found)
+    Ok(matched)
 }

@@ -1,4 +1,4 @@
-//! Members and what they have: how they come, get partitions, let go of them, and go.
+//! The life cycle of a consumer group's members: joining, reconciliation, leaving and expiry.
 
 use corelog_base::Monotonic;
 
@@ -9,18 +9,21 @@ use crate::Error;
 use crate::groups::cx::Cx;
 use crate::groups::standing::Target;
 
-/// How a member comes.
+/// The way in which the sender of a request has become a member of the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Entry {
-    /// It was there.
-    Known,
+pub(super) enum Entry/*>JoinKind*/ {
+    /// The sender was a member already.
+    Known/*>Existing*/,
+    /// The sender is an additional member, so the group needs a new target.
     New,
-    /// In place of a static member, with all that it had: nothing changes for others.
-    Successor,
+    /// The sender replaces a static member and inherits its assignment. Nothing changes for the
+    /// others.
+    Successor/*>StaticReplacement*/,
 }
 
 impl Consumer {
-    /// Brings a member one step nearer to its target. True if what it has has changed.
+    /// Moves a member one step towards its target assignment. `owned` has the partitions that it
+    /// reports. Returns whether its assigned partitions have changed.
     pub(super) fn reconcile(
         &mut self,
         id: &str,
@@ -33,30 +36,31 @@ impl Consumer {
         if member.standing.is_settled(self.target_epoch) {
             return false;
         }
-        let nothing = Assignment::default();
-        let before = &member.standing;
-        let next = before.next(&Target {
+        let empty = Assignment::default();
+        let previous = &member.standing;
+        let next = previous.next(&Target {
             epoch: self.target_epoch,
-            assigned: self.target.get(id).unwrap_or(&nothing),
+            assigned: self.target.get(id).unwrap_or(&empty),
             owned,
-            free: &|wanted| reconcile::free(wanted, before, &self.owners),
+            free: &|wanted| reconcile::free(wanted, previous, &self.owners),
         });
-        if next == *before {
+        if next == *previous {
             return false;
         }
-        let changed = next.assigned != before.assigned;
+        let changed = next.assigned != previous.assigned;
         self.stand(id, next, cx);
         changed
     }
 
-    /// Puts a member where it stands now.
-    pub(super) fn stand(&mut self, id: &str, next: Standing, cx: &mut Cx<'_>) {
+    /// Stores and applies a member's new assignment, and starts or stops its revocation timeout.
+    pub(super) fn stand/*>update_assignment*/(&mut self, id: &str, next: Standing, cx: &mut Cx<'_>) {
         cx.store(records::standing(&self.id, id, &next));
         let keeps = |(topic, partition)| {
             next.assigned.contains(topic, partition) || next.revoking.contains(topic, partition)
         };
-        let before = self.members.get(id);
-        if before.is_some_and(|member| !member.holds().all(keeps)) {
+        let previous = self.members.get(id);
+        // A waiting member may get a partition that this one releases.
+        if previous.is_some_and(|member| !member.holds().all(keeps)) {
             self.holds.note_news();
         }
         self.place(id, next);
@@ -69,8 +73,8 @@ impl Consumer {
         };
     }
 
-    /// As [`Consumer::stand`], without a record.
-    pub(super) fn place(&mut self, id: &str, next: Standing) {
+    /// Sets a member's assignment and the owners of its partitions, without storing a record.
+    pub(super) fn place/*>set_assignment*/(&mut self, id: &str, next: Standing) {
         self.release(id);
         let Some(member) = self.members.get_mut(id) else {
             return;
@@ -81,8 +85,8 @@ impl Consumer {
         }
     }
 
-    /// What a member has is free.
-    pub(super) fn release(&mut self, id: &str) {
+    /// Removes a member as the owner of its partitions.
+    pub(super) fn release/*>release_partitions*/(&mut self, id: &str) {
         let Some(member) = self.members.get(id) else {
             return;
         };
@@ -93,60 +97,64 @@ impl Consumer {
         }
     }
 
-    /// A member is in the group from now on. A static one takes over what the one before it had.
-    pub(super) fn enter(&mut self, id: &str, instance: Option<&str>, cx: &mut Cx<'_>) -> Entry {
+    /// Adds a member, unless it exists. A static member takes over the assignment and the target of
+    /// the previous member with its instance id.
+    pub(super) fn enter/*>add_member*/(&mut self, id: &str, instance: Option<&str>, cx: &mut Cx<'_>) -> Entry {
         let holder = instance.and_then(|instance| self.statics.get(instance));
-        let before = holder.filter(|holder| *holder != id).cloned();
-        let known = self.members.contains_key(id);
-        let Some(before) = before else {
+        let previous = holder.filter(|holder| *holder != id).cloned();
+        let is_member = self.members.contains_key(id);
+        let Some(previous) = previous else {
             self.members.entry(id.to_owned()).or_default();
-            return if known { Entry::Known } else { Entry::New };
+            return if is_member { Entry::Known } else { Entry::New };
         };
-        if known {
-            // It was somebody else until now, and lets go of that.
+        if is_member {
+            // The member id was in use without this instance id. That membership ends first.
             self.remove(id, cx);
         }
-        let member = self.members.get(&before).cloned().unwrap_or_default();
-        let target = self.target.get(&before).cloned().unwrap_or_default();
-        self.holds.refuse(&before, Error::FencedInstance, cx);
-        self.remove(&before, cx);
+        let member = self.members.get(&previous).cloned().unwrap_or_default();
+        let target = self.target.get(&previous).cloned().unwrap_or_default();
+        self.holds.refuse(&previous, Error::FencedInstance, cx);
+        self.remove(&previous, cx);
         cx.store(records::target(&self.id, id, &target));
         self.target.insert(id.to_owned(), target);
-        let standing = member.standing.left_at(0);
+        let inherited = member.standing.left_at(0);
         self.members.insert(id.to_owned(), member);
-        self.stand(id, standing, cx);
-        if known { Entry::New } else { Entry::Successor }
+        self.stand(id, inherited, cx);
+        if is_member { Entry::New } else { Entry::Successor }
     }
 
-    /// Takes what a member wants, and stores it. True if it wants to read something else than before.
-    pub(super) fn want(&mut self, id: &str, wishes: Wishes, entry: Entry, cx: &mut Cx<'_>) -> bool {
-        let before = self.members.get(id).map(|member| member.wishes.clone());
-        let before = before.unwrap_or_default();
-        if entry == Entry::Known && wishes == before {
+    /// Applies and stores a member's metadata, if that is new. Returns whether its subscription or
+    /// preferred assignor has changed.
+    pub(super) fn want/*>update_metadata*/(&mut self, id: &str, metadata: Wishes, join_kind: Entry, cx: &mut Cx<'_>) -> bool {
+        let previous = self.members.get(id).map(|member| member.wishes.clone());
+        let previous = previous.unwrap_or_default();
+        if join_kind == Entry::Known && metadata == previous {
             return false;
         }
-        cx.store(records::wishes(&self.id, id, &wishes));
-        let changed = wishes.topics != before.topics
-            || wishes.pattern != before.pattern
-            || wishes.assignor != before.assignor;
+        cx.store(records::wishes(&self.id, id, &metadata));
+        let changed = metadata.topics != previous.topics
+            || metadata.pattern != previous.pattern
+            || metadata.assignor != previous.assignor;
         self.topics_changed |= changed;
-        self.note(id, wishes);
+        self.note(id, metadata);
         changed
     }
 
-    /// As [`Consumer::want`], without a record.
-    pub(super) fn note(&mut self, id: &str, wishes: Wishes) {
+    /// Sets a member's metadata and registers its instance id, without storing a record. Creates
+    /// the member if needed.
+    pub(super) fn note/*>set_metadata*/(&mut self, id: &str, metadata: Wishes) {
         self.forget_instance(id);
-        if let Some(instance) = &wishes.instance {
+        if let Some(instance) = &metadata.instance {
             self.statics.insert(instance.clone(), id.to_owned());
         }
         let member = self.members.entry(id.to_owned()).or_default();
-        member.wishes = wishes;
-        // One of the classic protocol gets its time when it is asked to do something.
+        member.wishes = metadata;
+        // A classic member's timeout starts only when it has to rejoin or to sync.
         member.rejoin_by = None;
     }
 
-    fn forget_instance(&mut self, id: &str) {
+    /// Frees a member's instance id, unless another member has taken it over.
+    fn forget_instance/*>unregister_instance*/(&mut self, id: &str) {
         let member = self.members.get(id);
         if let Some(instance) = member.and_then(|member| member.wishes.instance.as_ref())
             && self
@@ -158,37 +166,41 @@ impl Consumer {
         }
     }
 
-    /// A member is gone, and what it had is free.
-    pub(super) fn forget(&mut self, id: &str) -> bool {
+    /// Removes a member from memory and releases its partitions, without storing a record. Returns
+    /// whether it existed.
+    pub(super) fn forget/*>drop_member*/(&mut self, id: &str) -> bool {
         self.release(id);
         self.forget_instance(id);
         self.members.remove(id).is_some()
     }
 
-    /// Takes a member out. Once all who leave are out, the caller says [`Consumer::shrunk`].
-    pub(super) fn remove(&mut self, id: &str, cx: &mut Cx<'_>) {
+    /// Removes a member, and emits its tombstones. After the last removal, the caller must call
+    /// [`Consumer::shrunk`].
+    pub(super) fn remove/*>remove_member*/(&mut self, id: &str, cx: &mut Cx<'_>) {
         if !self.forget(id) {
             return;
         }
         self.holds.refuse(id, Error::UnknownMember, cx);
         self.target.remove(id);
-        // Its pattern may be of no use any more.
+        // The member's pattern may now be unused.
         self.topics_changed = true;
         cx.store(records::no_standing(&self.id, id));
         cx.store(records::no_target(&self.id, id));
         cx.store(records::no_wishes(&self.id, id));
     }
 
-    /// Members are out: what they had is for the others. If only classic ones are left, the group
-    /// becomes a classic one, and they share it out among themselves.
-    pub(super) fn shrunk(&mut self, cx: &mut Cx<'_>) {
+    /// Bumps the epoch after members were removed, so that their partitions are reassigned.
+    ///
+    /// Does nothing if only classic members remain. The group then becomes a classic one, whose
+    /// members reassign the partitions themselves.
+    pub(super) fn shrunk/*>on_members_removed*/(&mut self, cx: &mut Cx<'_>) {
         if !self.is_classic() {
             self.look(cx);
             self.bump(cx);
         }
     }
 
-    /// Time has passed.
+    /// Removes expired members, and ends the held heartbeats that are due.
     pub(in super::super) fn tick(&mut self, cx: &mut Cx<'_>) {
         if self.due.take_if(|due| *due <= cx.now()).is_some() {
             self.remove_lost(cx);
@@ -196,19 +208,19 @@ impl Consumer {
         self.end_due_holds(cx);
     }
 
-    /// Members that are silent, or did not do in time what they had to, are lost.
-    fn remove_lost(&mut self, cx: &mut Cx<'_>) {
+    /// Removes the members whose session or rebalance timeout has expired, and sets the next timer.
+    fn remove_lost/*>remove_expired_members*/(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now();
-        let lost: Vec<String> = self
+        let expired: Vec<String> = self
             .members
             .iter()
             .filter(|(_, member)| member.due() <= now)
             .map(|(id, _)| id.clone())
             .collect();
-        for id in &lost {
+        for id in &expired {
             self.remove(id, cx);
         }
-        if !lost.is_empty() {
+        if !expired.is_empty() {
             self.shrunk(cx);
         }
         if let Some(next) = self.members.values().map(Member::due).min() {
@@ -216,10 +228,11 @@ impl Consumer {
         }
     }
 
-    /// The state is loaded, or nobody could be heard for a while: every member has its session, and its
-    /// time to do what it has to. One that never said what it wants is none; its records stay where
-    /// they are, and if it ever joins, newer ones take their place.
-    pub(in super::super) fn resume(&mut self, cx: &mut Cx<'_>) {
+    /// Restarts the session and rebalance timeouts of all members, after loading or after a stall.
+    ///
+    /// Also drops assignments that have no member metadata. Their records stay in the log, and are
+    /// superseded if that member ever joins.
+    pub(in super::super) fn resume/*>restart_timers*/(&mut self, cx: &mut Cx<'_>) {
         self.due = None;
         self.end_due_holds(cx);
         self.nameless.clear();
@@ -231,16 +244,16 @@ impl Consumer {
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
-            let rebalance = member.rebalance();
+            let timeout = member.rebalance();
             if member.standing.phase == Phase::Unrevoked {
-                member.revoke_by = Some(cx.wake_in(rebalance));
+                member.revoke_by = Some(cx.wake_in(timeout));
             }
-            member.rejoin_by = member.rejoin_by.map(|_| cx.wake_in(rebalance));
+            member.rejoin_by = member.rejoin_by.map(|_| cx.wake_in(timeout));
         }
     }
 
-    /// It has been heard of: its session begins anew.
-    pub(super) fn touch(&mut self, id: &str, cx: &mut Cx<'_>) {
+    /// Restarts a member's session timeout.
+    pub(super) fn touch/*>renew_session*/(&mut self, id: &str, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };

@@ -1,4 +1,4 @@
-//! Which partitions a member may get.
+//! Determines which partitions are available to a member.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,14 @@ use corelog_base::TopicId;
 use super::Assignment;
 use super::member::Standing;
 
-/// Those that nobody has, or has yet to let go of. What the member is about to let go of is its own still; what it has
-/// just let go of is free.
-pub(super) fn free(
+/// Returns the partitions in `wanted` that no member owns, or that this member itself was revoking.
+pub(super) fn free/*>available_partitions*/(
     wanted: &Assignment,
-    standing: &Standing,
+    current: &Standing,
     owners: &BTreeMap<(TopicId, i32), String>,
 ) -> Assignment {
-    let is_free = |place: &(TopicId, i32)| {
-        !owners.contains_key(place) || standing.revoking.contains(place.0, place.1)
+    let is_free = |partition: &(TopicId, i32)| {
+        !owners.contains_key(partition) || current.revoking.contains(partition.0, partition.1)
     };
     wanted.each().filter(is_free).collect()
 }
@@ -27,44 +26,44 @@ mod tests {
 
     const T: TopicId = TopicId([1; 16]);
 
-    fn some(partitions: &[i32]) -> Assignment {
+    fn some/*>assignment*/(partitions: &[i32]) -> Assignment {
         partitions.iter().map(|p| (T, *p)).collect()
     }
 
     #[test]
-    fn lets_go_before_it_gets() {
-        let standing = Standing {
+    fn lets_go_before_it_gets/*>a_member_revokes_before_it_gets_partitions*/() {
+        let current = Standing {
             epoch: 1,
             assigned: some(&[0, 1]),
             ..Standing::default()
         };
-        let mine = |p: i32| ((T, p), "me".to_owned());
-        let owners: BTreeMap<_, _> = [mine(0), mine(1), ((T, 2), "other".to_owned())].into();
+        let owned_by_member = |p: i32| ((T, p), "me".to_owned());
+        let owners: BTreeMap<_, _> = [owned_by_member(0), owned_by_member(1), ((T, 2), "other".to_owned())].into();
         let target = some(&[1, 2, 3]);
-        let ask = |standing: &Standing, owned: Option<&Assignment>, owners| {
-            standing.next(&Target {
+        let reconcile = |current: &Standing, owned: Option<&Assignment>, owners| {
+            current.next(&Target {
                 epoch: 2,
                 assigned: &target,
                 owned,
-                free: &|wanted| free(wanted, standing, owners),
+                free: &|wanted| free(wanted, current, owners),
             })
         };
-        let first = ask(&standing, None, &owners);
+        let first = reconcile(&current, None, &owners);
         assert_eq!((first.phase, first.epoch), (Phase::Unrevoked, 1));
         assert_eq!(
             (&first.assigned, &first.revoking),
             (&some(&[1]), &some(&[0]))
         );
-        assert_eq!(ask(&first, None, &owners), first);
-        assert_eq!(ask(&first, Some(&some(&[0, 1])), &owners), first);
-        let second = ask(&first, Some(&some(&[1])), &owners);
+        assert_eq!(reconcile(&first, None, &owners), first);
+        assert_eq!(reconcile(&first, Some(&some(&[0, 1])), &owners), first);
+        let second = reconcile(&first, Some(&some(&[1])), &owners);
         assert_eq!(
             (second.phase, second.epoch, second.previous),
             (Phase::Unreleased, 2, 1)
         );
         assert_eq!(second.assigned, some(&[1, 3]));
-        let owners: BTreeMap<_, _> = [mine(1), mine(3)].into();
-        let third = ask(&second, None, &owners);
+        let owners: BTreeMap<_, _> = [owned_by_member(1), owned_by_member(3)].into();
+        let third = reconcile(&second, None, &owners);
         assert_eq!(
             (third.phase, third.assigned),
             (Phase::Stable, some(&[1, 2, 3]))

@@ -1,4 +1,4 @@
-//! Records back into a group of KIP-848.
+//! Restores a consumer group (KIP-848) from its records.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ use super::member::{ClassicWishes, Phase, Standing, Wishes};
 use crate::Replayed;
 use crate::groups::Client;
 
-/// The group that a key of KIP-848 is about.
-pub(in super::super) fn group_of<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
+/// Returns the group id in a key, if the key is that of a consumer group's record.
+pub(in super::super) fn group_of/*>consumer_group_id*/<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
     match key {
         OffsetsKey::ConsumerGroupMetadata(key) => Some(key.group_id),
         OffsetsKey::ConsumerGroupMemberMetadata(key) => Some(key.group_id),
@@ -31,9 +31,9 @@ pub(in super::super) fn group_of<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
     }
 }
 
-/// Partitions that a member has, and since when. Records of older versions don't say since when: as
-/// far as they know, it is the member's epoch.
-fn held(
+/// Decodes a member's partitions, and adds the epoch in which it got each to `since`. Records of
+/// older versions lack these epochs, so the member's `epoch` is used.
+fn held/*>decode_partitions_with_epochs*/(
     topics: &Array<'_, HeldTopicPartitions<'_>>,
     epoch: i32,
     since: &mut BTreeMap<(TopicId, i32), i32>,
@@ -42,29 +42,30 @@ fn held(
         let epochs = topic.assignment_epochs.iter();
         let mut epochs = epochs.flat_map(|epochs| epochs.iter());
         for partition in topic.partitions.iter() {
-            let known = epochs.next().unwrap_or(epoch.max(0));
-            since.insert((topic.topic_id, partition), known);
+            let assigned_in = epochs.next().unwrap_or(epoch.max(0));
+            since.insert((topic.topic_id, partition), assigned_in);
         }
     }
-    let all = topics.iter().flat_map(|topic| {
+    let pairs = topics.iter().flat_map(|topic| {
         let partitions: Vec<i32> = topic.partitions.iter().collect();
         partitions.into_iter().map(move |p| (topic.topic_id, p))
     });
-    all.collect()
+    pairs.collect()
 }
 
-fn assignment(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
-    let mut all = Assignment::default();
+/// Decodes the partitions of a target assignment.
+fn assignment/*>decode_partitions*/(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
+    let mut decoded = Assignment::default();
     for topic in topics.iter() {
         for partition in topic.partitions.iter() {
-            all.insert(topic.topic_id, partition);
+            decoded.insert(topic.topic_id, partition);
         }
     }
-    all
+    decoded
 }
 
 impl Consumer {
-    /// Takes a record that is about this group.
+    /// Applies one of this group's records while loading.
     pub(in super::super) fn replay(
         &mut self,
         key: &OffsetsKey<'_>,
@@ -114,14 +115,15 @@ impl Consumer {
         Ok(())
     }
 
-    fn replay_wishes(&mut self, id: &str, value: Option<&[u8]>) -> Result<(), corelog_wire::Error> {
+    /// Applies a member's metadata record. A tombstone removes the member.
+    fn replay_wishes/*>replay_member_metadata*/(&mut self, id: &str, value: Option<&[u8]>) -> Result<(), corelog_wire::Error> {
         let Some(value) = value else {
             self.forget(id);
             return Ok(());
         };
         let value = ConsumerGroupMemberMetadataValue::decode(value)?;
         let classic = value.classic_member_metadata.as_ref();
-        let wishes = Wishes {
+        let metadata = Wishes {
             instance: value.instance_id.map(str::to_owned),
             rack: value.rack_id.map(str::to_owned),
             client: Client {
@@ -145,20 +147,22 @@ impl Consumer {
                     .collect(),
             }),
         };
-        self.note(id, wishes);
-        if let Some(standing) = self.nameless.remove(id) {
-            self.place(id, standing);
+        self.note(id, metadata);
+        if let Some(current) = self.nameless.remove(id) {
+            self.place(id, current);
         }
         Ok(())
     }
 
-    fn replay_standing(
+    /// Applies a member's current assignment record, or keeps it until the member's metadata is
+    /// replayed.
+    fn replay_standing/*>replay_current_assignment*/(
         &mut self,
         id: &str,
         value: Option<&[u8]>,
     ) -> Result<(), corelog_wire::Error> {
         self.nameless.remove(id);
-        let standing = match value {
+        let current = match value {
             Some(value) => {
                 let value = ConsumerGroupCurrentMemberAssignmentValue::decode(value)?;
                 let epoch = value.member_epoch;
@@ -174,11 +178,11 @@ impl Consumer {
             }
             None => Standing::default(),
         };
-        match self.members.contains_key(id) {
-            true => self.place(id, standing),
-            // Compaction leaves the last record of each key: a member's wishes may have changed since.
-            false if value.is_some() => drop(self.nameless.insert(id.to_owned(), standing)),
-            false => {}
+        if self.members.contains_key(id) {
+            self.place(id, current);
+        } else if value.is_some() {
+            // Compaction keeps the last record of each key, so the member's metadata may follow.
+            self.nameless.insert(id.to_owned(), current);
         }
         Ok(())
     }
@@ -186,8 +190,8 @@ impl Consumer {
 
 #[cfg(test)]
 impl Consumer {
-    /// All that its answers depend on, but for time.
-    pub(in super::super) fn portrait(&self) -> String {
+    /// Formats all state that the group's replies depend on, except for timers.
+    pub(in super::super) fn portrait/*>dump_state*/(&self) -> String {
         let members = self.members.iter();
         let members: Vec<_> = members
             .map(|(id, member)| (id, &member.wishes, &member.standing))

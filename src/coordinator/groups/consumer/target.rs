@@ -1,4 +1,4 @@
-//! What the group reads, and who is to have which partitions.
+//! Resolves a consumer group's subscriptions, and computes its target assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +10,23 @@ use super::{pattern, records};
 use crate::Topics;
 use crate::groups::cx::Cx;
 
+/// The initial value of a 64-bit FNV-1a hash.
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+/// The multiplier of a 64-bit FNV-1a hash.
+const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
 impl Consumer {
-    /// Raises the epoch: the target is made anew by the next heartbeat, or at once if one is held.
-    pub(super) fn bump(&mut self, cx: &mut Cx<'_>) {
+    /// Increments and stores the group epoch. The next heartbeat computes a new target, or this
+    /// step does if a heartbeat is held.
+    pub(super) fn bump/*>bump_epoch*/(&mut self, cx: &mut Cx<'_>) {
         self.epoch += 1;
         self.since = cx.wall();
         cx.store(records::epoch(&self.id, self.epoch, self.hash));
     }
 
-    /// Looks at the topics again if they may have changed. True if what is read has.
-    pub(super) fn look(&mut self, cx: &mut Cx<'_>) -> bool {
+    /// Resolves the subscriptions again if they or the topics may have changed. Returns whether the
+    /// subscribed topics or their sizes differ.
+    pub(super) fn look/*>refresh_topics*/(&mut self, cx: &mut Cx<'_>) -> bool {
         if !std::mem::take(&mut self.topics_changed) {
             return false;
         }
@@ -28,22 +35,22 @@ impl Consumer {
             .values()
             .filter_map(|member| member.wishes.pattern.clone())
             .collect_tree();
-        let gone = self
+        let unused = self
             .patterns
             .keys()
             .filter(|pattern| !used.contains(*pattern));
-        for pattern in gone.cloned().collect::<Vec<_>>() {
+        for pattern in unused.cloned().collect::<Vec<_>>() {
             self.patterns.remove(&pattern);
             cx.store(records::no_pattern(&self.id, &pattern));
         }
         for pattern in used {
-            // It was good when it came.
-            let found = pattern::matches(&pattern, self.viewer.as_ref(), cx.at.topics);
-            let found = found.unwrap_or_default();
-            if self.patterns.get(&pattern) != Some(&found) {
+            // The pattern was validated when the member sent it.
+            let matched = pattern::matches(&pattern, self.viewer.as_ref(), cx.at.topics);
+            let matched = matched.unwrap_or_default();
+            if self.patterns.get(&pattern) != Some(&matched) {
                 let wall = cx.wall().0;
-                cx.store(records::pattern(&self.id, &pattern, found.iter(), wall));
-                self.patterns.insert(pattern, found);
+                cx.store(records::pattern(&self.id, &pattern, matched.iter(), wall));
+                self.patterns.insert(pattern, matched);
             }
         }
         let hash = self.topics_hash(cx.at.topics);
@@ -52,26 +59,28 @@ impl Consumer {
         changed
     }
 
-    fn topics_hash(&self, topics: &dyn Topics) -> i64 {
-        let mut read: BTreeSet<&String> = BTreeSet::new();
+    /// Hashes all topics to which any member subscribes.
+    fn topics_hash/*>compute_topics_hash*/(&self, topics: &dyn Topics) -> i64 {
+        let mut names: BTreeSet<&String> = BTreeSet::new();
         for id in self.members.keys() {
-            read.extend(self.wanted(id));
+            names.extend(self.wanted(id));
         }
-        hash_of_topics(&read, topics)
+        hash_of_topics(&names, topics)
     }
 
-    /// Makes the target of the group's epoch, if it is not made yet.
-    pub(super) fn aim(&mut self, cx: &mut Cx<'_>) {
+    /// Computes and stores the target assignment for the current epoch, unless that is done
+    /// already.
+    pub(super) fn aim/*>update_target*/(&mut self, cx: &mut Cx<'_>) {
         if self.target_epoch >= self.epoch {
             return;
         }
         let mut partitions = BTreeMap::new();
         let mut members = BTreeMap::new();
         for id in self.members.keys() {
-            let found = self.wanted(id).filter_map(|name| cx.at.topics.named(name));
-            let found: Vec<(TopicId, u32)> = found.collect();
-            members.insert(id.clone(), found.iter().map(|(id, _)| *id).collect_tree());
-            partitions.extend(found);
+            let subscribed = self.wanted(id).filter_map(|name| cx.at.topics.named(name));
+            let subscribed: Vec<(TopicId, u32)> = subscribed.collect();
+            members.insert(id.clone(), subscribed.iter().map(|(id, _)| *id).collect_tree());
+            partitions.extend(subscribed);
         }
         let input = Input {
             members: &members,
@@ -90,11 +99,11 @@ impl Consumer {
         cx.store(records::target_epoch(&self.id, self.target_epoch));
     }
 
-    /// The assignor that most members want; the default if none says.
+    /// Returns the assignor that most members prefer, or the default on a tie.
     pub(super) fn assignor(&self) -> &'static str {
         let votes = |name: &str| {
-            let wanted = self.members.values().map(|m| m.wishes.assignor.as_deref());
-            wanted.filter(|wanted| *wanted == Some(name)).count()
+            let preferred = self.members.values().map(|m| m.wishes.assignor.as_deref());
+            preferred.filter(|preferred| *preferred == Some(name)).count()
         };
         let [default, other] = assignor::NAMES;
         if votes(other) > votes(default) {
@@ -105,15 +114,16 @@ impl Consumer {
     }
 }
 
-/// FNV-1a over names, ids and sizes of those topics that are there; never 0.
-pub(in super::super) fn hash_of_topics(read: &BTreeSet<&String>, topics: &dyn Topics) -> i64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325u64;
+/// Returns an FNV-1a hash of the names, ids and partition counts of the named topics that exist. It
+/// is never 0.
+pub(in super::super) fn hash_of_topics(names: &BTreeSet<&String>, topics: &dyn Topics) -> i64 {
+    let mut hash = FNV_OFFSET_BASIS;
     let mut mix = |bytes: &[u8]| {
         for byte in bytes {
-            hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+            hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
         }
     };
-    for name in read {
+    for name in names {
         if let Some((id, count)) = topics.named(name) {
             mix(name.as_bytes());
             mix(&id.0);

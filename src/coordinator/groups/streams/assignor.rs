@@ -1,8 +1,9 @@
-//! Who is to work on which task.
+//! Computes the target assignment of a Kafka Streams group.
 //!
-//! Every member gets as many active tasks as any other, or one less; so does it of those with state. Within
-//! that, a task stays where it is, or goes to where a copy of its state is. Then the copies are placed: never
-//! two of a task in one process, and most on processes that have the least to do per member.
+//! The members' numbers of active tasks differ by at most one, and so do their numbers of stateful
+//! ones. Within that bound, a task stays with its member, or goes to one that has a standby of it.
+//! Standbys are placed afterwards. A process never gets a task twice, and processes with the fewest
+//! tasks per member are preferred.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,46 +12,50 @@ use corelog_base::CollectTree;
 use super::plan::Part;
 use super::{Task, Tasks};
 
-pub(super) struct Input<'a> {
-    /// Each with its process.
+/// The members, the tasks and the previous target from which a task assignment is computed.
+pub(super) struct Input/*>TaskAssignorInput*/<'a> {
+    /// The process id of each member, by member id.
     pub(super) members: BTreeMap<&'a str, &'a str>,
-    pub(super) parts: &'a BTreeMap<String, Part>,
-    pub(super) before: &'a BTreeMap<String, Tasks>,
-    /// How many copies of each state there are to be.
-    pub(super) standbys: u32,
+    pub(super) parts/*>subtopologies*/: &'a BTreeMap<String, Part>,
+    pub(super) before/*>previous_target*/: &'a BTreeMap<String, Tasks>,
+    /// The number of standbys per stateful task.
+    pub(super) standbys/*>standby_replicas*/: u32,
 }
 
-/// A member with what it gets.
-struct Member<'a> {
+/// A member, with the tasks that were assigned to it so far.
+struct Member/*>MemberLoad*/<'a> {
     id: &'a str,
-    /// Its place among the processes.
+    /// The index of the member's process.
     process: usize,
     tasks: Tasks,
 }
 
+/// A process of the application, with the tasks that were assigned to its members so far.
 #[derive(Default)]
-struct Process {
-    members: usize,
+struct Process/*>ProcessLoad*/ {
+    members/*>member_count*/: usize,
     tasks: BTreeSet<Task>,
 }
 
-/// Members and processes are told by their places.
-struct Assignor<'a> {
+/// The state of a task assignment in progress. It refers to members and processes by index.
+struct Assignor/*>TaskAssignor*/<'a> {
     members: Vec<Member<'a>>,
     processes: Vec<Process>,
-    /// Who had a task, and whether it was active there.
-    before: BTreeMap<&'a Task, Vec<(usize, bool)>>,
+    /// The members that had each task in the previous target, and whether it was active there.
+    before/*>previous_owners*/: BTreeMap<&'a Task, Vec<(usize, bool)>>,
 }
 
+/// Computes each member's target tasks: first the stateful active ones, then the stateless ones,
+/// then the standbys.
 pub(super) fn assign(input: &Input<'_>) -> BTreeMap<String, Tasks> {
     let tasks = |stateful: bool| -> Vec<Task> {
-        let parts = input.parts.iter();
-        let parts = parts.filter(|(_, part)| part.stateful == stateful);
-        let each = parts.flat_map(|(id, part)| {
-            let partitions = (0..part.tasks).filter_map(|index| i32::try_from(index).ok());
+        let subtopologies = input.parts.iter();
+        let subtopologies = subtopologies.filter(|(_, subtopology)| subtopology.stateful == stateful);
+        let tasks_of_kind = subtopologies.flat_map(|(id, subtopology)| {
+            let partitions = (0..subtopology.tasks).filter_map(|index| i32::try_from(index).ok());
             partitions.map(|partition| (id.clone(), partition))
         });
-        each.collect()
+        tasks_of_kind.collect()
     };
     let mut assignor = Assignor::new(input);
     if !input.members.is_empty() {
@@ -68,18 +73,18 @@ pub(super) fn assign(input: &Input<'_>) -> BTreeMap<String, Tasks> {
 impl<'a> Assignor<'a> {
     fn new(input: &Input<'a>) -> Self {
         let names: BTreeSet<&str> = input.members.values().copied().collect_tree();
-        let places: BTreeMap<&str, usize> = names.into_iter().zip(0..).collect_tree();
+        let process_indexes: BTreeMap<&str, usize> = names.into_iter().zip(0..).collect_tree();
         let mut processes: Vec<Process> = Vec::new();
-        processes.resize_with(places.len(), Process::default);
+        processes.resize_with(process_indexes.len(), Process::default);
         let mut members = Vec::new();
-        let mut before: BTreeMap<&Task, Vec<(usize, bool)>> = BTreeMap::new();
+        let mut previous_owners: BTreeMap<&Task, Vec<(usize, bool)>> = BTreeMap::new();
         for (id, process) in &input.members {
-            let process = places.get(process).copied().unwrap_or(0);
+            let process = process_indexes.get(process).copied().unwrap_or(0);
             processes[process].members += 1;
             for task in input.before.get(*id).into_iter().flat_map(Tasks::each) {
                 let was_active = input.before[*id].active.contains(task);
-                let known = before.entry(task).or_default();
-                known.push((members.len(), was_active));
+                let owners = previous_owners.entry(task).or_default();
+                owners.push((members.len(), was_active));
             }
             members.push(Member {
                 id,
@@ -90,70 +95,75 @@ impl<'a> Assignor<'a> {
         Self {
             members,
             processes,
-            before,
+            before: previous_owners,
         }
     }
 
-    /// The one with the least to do, if there are any.
-    fn idlest(&self, members: impl Iterator<Item = usize>) -> Option<usize> {
+    /// Returns the member whose process has the fewest tasks per member. Ties go to the member with
+    /// the fewest tasks.
+    fn idlest/*>least_loaded*/(&self, members: impl Iterator<Item = usize>) -> Option<usize> {
         members.min_by_key(|index| {
             let member = &self.members[*index];
             let process = &self.processes[member.process];
-            // In thousandths of a task per member.
+            // The load is counted in thousandths of a task per member.
             let load = process.tasks.len() * 1_000 / process.members;
             (load, member.tasks.len(), *index)
         })
     }
 
-    /// Hands out tasks that nobody has yet. What is active already counts.
+    /// Assigns each task as active to one member. Active tasks from earlier calls count towards the
+    /// balance.
     fn place_active(&mut self, tasks: &[Task]) {
         let count = self.members.len();
         let active = |member: &Member<'_>| member.tasks.active.len();
         let total = self.members.iter().map(active).sum::<usize>() + tasks.len();
-        let each = total / count;
-        let above = self.members.iter().filter(|member| active(member) > each);
-        // So many members may still get one more than the others.
-        let mut more = (total % count).saturating_sub(above.count());
-        let mut rest: Vec<&Task> = tasks.iter().collect();
-        // First to whom it was active, then to who has a copy of its state.
+        let quota = total / count;
+        let above_quota = self.members.iter().filter(|member| active(member) > quota);
+        // The number of members that may still get one task more than the quota.
+        let mut extra_slots = (total % count).saturating_sub(above_quota.count());
+        let mut unassigned: Vec<&Task> = tasks.iter().collect();
+        // Round 0 tries the member where the task was active, round 1 also those with a standby of
+        // it, and round 2 any member.
         for round in 0..3 {
-            rest.retain(|task| {
-                let room = |index: &usize| {
+            unassigned.retain(|task| {
+                let has_capacity = |index: &usize| {
                     let active = active(&self.members[*index]);
-                    active < each || active == each && more > 0
+                    active < quota || active == quota && extra_slots > 0
                 };
-                let known = self.before.get(task).into_iter().flatten();
-                let known = known.filter(|(_, was_active)| *was_active || round > 0);
+                let owners = self.before.get(task).into_iter().flatten();
+                let owners = owners.filter(|(_, was_active)| *was_active || round > 0);
                 let chosen = match round {
-                    0 | 1 => self.idlest(known.map(|(index, _)| *index).filter(room)),
-                    _ => self.idlest((0..count).filter(room)),
+                    0 | 1 => self.idlest(owners.map(|(index, _)| *index).filter(has_capacity)),
+                    _ => self.idlest((0..count).filter(has_capacity)),
                 };
                 let Some(index) = chosen else {
                     return true;
                 };
-                more -= usize::from(active(&self.members[index]) == each);
+                extra_slots -= usize::from(active(&self.members[index]) == quota);
                 let member = &mut self.members[index];
                 member.tasks.active.insert((*task).clone());
                 self.processes[member.process].tasks.insert((*task).clone());
                 false
             });
         }
-        debug_assert!(rest.is_empty(), "there is room for every task");
+        debug_assert!(unassigned.is_empty(), "there is room for every task");
     }
 
-    fn place_standbys(&mut self, tasks: &[Task], copies: u32) {
-        let copies = (copies as usize).min(self.processes.len() - 1);
+    /// Assigns up to `replicas` standbys of each task, each in a process that does not have the
+    /// task yet. Prefers previous owners that are below their fair share.
+    fn place_standbys(&mut self, tasks: &[Task], replicas: u32) {
+        let replicas = (replicas as usize).min(self.processes.len() - 1);
         let placed: usize = self.members.iter().map(|member| member.tasks.len()).sum();
-        let fair = (placed + copies * tasks.len()).div_ceil(self.members.len());
-        for task in tasks.iter().cycle().take(copies * tasks.len()) {
+        let fair_share = (placed + replicas * tasks.len()).div_ceil(self.members.len());
+        for task in tasks.iter().cycle().take(replicas * tasks.len()) {
             let processes = self.processes.iter();
-            let free: Vec<bool> = processes.map(|p| !p.tasks.contains(task)).collect();
-            let able = |index: &usize| free[self.members[*index].process];
-            let known = self.before.get(task).into_iter().flatten();
-            let stays = known.map(|(index, _)| *index).filter(able);
-            let stays = stays.filter(|index| self.members[*index].tasks.len() < fair);
-            let anybody = || self.idlest((0..self.members.len()).filter(able));
-            if let Some(index) = self.idlest(stays).or_else(anybody) {
+            let lacks_task: Vec<bool> = processes.map(|p| !p.tasks.contains(task)).collect();
+            let is_eligible = |index: &usize| lacks_task[self.members[*index].process];
+            let owners = self.before.get(task).into_iter().flatten();
+            let sticky = owners.map(|(index, _)| *index).filter(is_eligible);
+            let sticky = sticky.filter(|index| self.members[*index].tasks.len() < fair_share);
+            let any_member = || self.idlest((0..self.members.len()).filter(is_eligible));
+            if let Some(index) = self.idlest(sticky).or_else(any_member) {
                 let member = &mut self.members[index];
                 member.tasks.standby.insert(task.clone());
                 self.processes[member.process].tasks.insert(task.clone());

@@ -1,4 +1,4 @@
-//! Tasks are shared out evenly, and stay where they are.
+//! Tests that task assignments are balanced and sticky.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use super::assignor::{Input, assign};
 use super::plan::Part;
 use super::*;
 
-fn parts(all: &[(&str, u32, bool)]) -> BTreeMap<String, Part> {
-    let parts = all.iter();
+fn parts/*>subtopologies*/(specs: &[(&str, u32, bool)]) -> BTreeMap<String, Part> {
+    let parts = specs.iter();
     parts
         .map(|(id, tasks, stateful)| {
             let tasks = *tasks;
@@ -21,7 +21,7 @@ fn parts(all: &[(&str, u32, bool)]) -> BTreeMap<String, Part> {
 
 type Target = BTreeMap<String, Tasks>;
 
-fn share_out(members: &[(String, String)], before: &Target, standbys: u32) -> Target {
+fn share_out/*>assign_and_check*/(members: &[(String, String)], before: &Target, standbys: u32) -> Target {
     let parts = parts(&[("0", 7, false), ("1", 10, true)]);
     let members = members.iter();
     let target = assign(&Input {
@@ -36,14 +36,15 @@ fn share_out(members: &[(String, String)], before: &Target, standbys: u32) -> Ta
     target
 }
 
-/// Every task is active once, and nobody has two active tasks more than another.
+/// Asserts that every task is active once, and that the members' active tasks differ by at most
+/// one.
 fn check(target: &Target, parts: &BTreeMap<String, Part>) {
-    let mut all = BTreeSet::new();
+    let mut active = BTreeSet::new();
     for task in target.values().flat_map(|tasks| &tasks.active) {
-        assert!(all.insert(task), "{task:?} is active twice");
+        assert!(active.insert(task), "{task:?} is active twice");
     }
     let count: u32 = parts.values().map(|part| part.tasks).sum();
-    assert_eq!(all.len(), count as usize);
+    assert_eq!(active.len(), count as usize);
     let stateful = |tasks: &Tasks| {
         tasks
             .active
@@ -63,7 +64,7 @@ fn check(target: &Target, parts: &BTreeMap<String, Part>) {
 }
 
 #[test]
-fn tasks_are_even_and_copies_are_elsewhere() {
+fn tasks_are_even_and_copies_are_elsewhere/*>tasks_are_balanced_and_standbys_are_in_other_processes*/() {
     let mut random = Random::new(1);
     let mut members: Vec<(String, String)> = vec![("m".to_owned(), "p".to_owned())];
     let mut target = Target::new();
@@ -76,37 +77,37 @@ fn tasks_are_even_and_copies_are_elsewhere() {
         let standbys = random.below(3) as u32;
         target = share_out(&members, &target, standbys);
         let processes: BTreeSet<&String> = members.iter().map(|(_, process)| process).collect();
-        let mut held: BTreeMap<&Task, BTreeSet<&String>> = BTreeMap::new();
+        let mut hosts: BTreeMap<&Task, BTreeSet<&String>> = BTreeMap::new();
         for (id, process) in &members {
             for task in target[id].each() {
                 assert!(
-                    held.entry(task).or_default().insert(process),
+                    hosts.entry(task).or_default().insert(process),
                     "{task:?} twice"
                 );
             }
         }
-        let copies = (standbys as usize + 1).min(processes.len());
-        for (task, processes) in held {
-            let wanted = if task.0 == "1" { copies } else { 1 };
-            assert_eq!(processes.len(), wanted, "{task:?}");
+        let replicas = (standbys as usize + 1).min(processes.len());
+        for (task, processes) in hosts {
+            let expected = if task.0 == "1" { replicas } else { 1 };
+            assert_eq!(processes.len(), expected, "{task:?}");
         }
     }
 }
 
 #[test]
 fn a_task_only_moves_if_it_must() {
-    let all: Vec<(String, String)> = (0..4).map(|i| (format!("m{i}"), format!("p{i}"))).collect();
-    let first = share_out(&all, &Target::new(), 1);
-    assert_eq!(share_out(&all, &first, 1), first);
-    let next = share_out(&all[..3], &first, 1);
+    let four_members: Vec<(String, String)> = (0..4).map(|i| (format!("m{i}"), format!("p{i}"))).collect();
+    let first = share_out(&four_members, &Target::new(), 1);
+    assert_eq!(share_out(&four_members, &first, 1), first);
+    let next = share_out(&four_members[..3], &first, 1);
     for (id, tasks) in &next {
         assert!(first[id].active.is_subset(&tasks.active), "{id}");
     }
-    // With state, it goes to where a copy is, if that member may have one more.
+    // A stateful task goes to a member with its standby, if that member may have one more.
     let lost = first["m3"].active.iter().filter(|(part, _)| part == "1");
-    let copied = lost.filter(|task| {
+    let promoted = lost.filter(|task| {
         let mut members = next.iter();
         members.any(|(id, tasks)| tasks.active.contains(task) && first[id].standby.contains(task))
     });
-    assert!(copied.count() > 0);
+    assert!(promoted.count() > 0);
 }

@@ -1,4 +1,4 @@
-//! Who can answer queries about which part of the state.
+//! Determines which endpoint serves interactive queries for which partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use super::{EndpointPartitions, Task};
 use crate::Topics;
 
 impl Streams {
-    /// One entry per member that has an endpoint.
+    /// Returns the active and standby partitions of each member that has an endpoint.
     pub(super) fn endpoints(&self, topics: &dyn Topics) -> Vec<EndpointPartitions> {
         let members = self.members.values().filter_map(|member| {
             let assigned = &member.standing.assigned;
@@ -20,21 +20,21 @@ impl Streams {
         members.collect()
     }
 
-    /// The partitions that tasks read.
-    fn inputs_of(&self, tasks: &BTreeSet<Task>, topics: &dyn Topics) -> BTreeMap<String, Vec<i32>> {
-        let mut all: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        let parts = || self.topology.iter().flat_map(|topology| &topology.parts);
+    /// Returns the existing partitions that these tasks read, by topic name.
+    fn inputs_of/*>input_partitions*/(&self, tasks: &BTreeSet<Task>, topics: &dyn Topics) -> BTreeMap<String, Vec<i32>> {
+        let mut by_topic: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        let subtopologies = || self.topology.iter().flat_map(|topology| &topology.parts);
         for (id, partition) in tasks {
-            for name in parts()
-                .filter(|part| part.id == *id)
-                .flat_map(|part| part.inputs())
+            for name in subtopologies()
+                .filter(|subtopology| subtopology.id == *id)
+                .flat_map(|subtopology| subtopology.inputs())
             {
                 let count = topics.named(name).map_or(0, |(_, count)| count);
                 if u32::try_from(*partition).is_ok_and(|partition| partition < count) {
-                    all.entry(name.clone()).or_default().push(*partition);
+                    by_topic.entry(name.clone()).or_default().push(*partition);
                 }
             }
         }
-        all
+        by_topic
     }
 }

@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat: joins, stays and leaves.
+//! Handles StreamsGroupHeartbeat, with which a member joins, stays and leaves.
 
 use super::group::Streams;
 use super::member::Wishes;
@@ -9,24 +9,24 @@ use crate::groups::standing::{AWAY, Claim, Held, admit};
 use crate::{Error, Result};
 
 impl StreamsHeartbeat {
-    /// What an invalid request lacks; None if nothing is wrong with it.
-    pub fn flaw(&self) -> Option<&'static str> {
-        let owns = self.owned.as_ref().is_some_and(|owned| !owned.is_empty());
+    /// Returns why the request is invalid, or `None` if it is valid.
+    pub fn flaw/*>validation_error*/(&self) -> Option<&'static str> {
+        let owns_tasks = self.owned.as_ref().is_some_and(|owned| !owned.is_empty());
         match self.epoch {
             _ if self.member.is_empty() => Some("the member's id is missing"),
             _ if self.instance.as_deref() == Some("") => {
                 Some("the instance id is empty: a member that is not static has none")
             }
             0 if self.rebalance_ms.is_none() => {
-                Some("a member that joins (epoch 0) says its rebalance timeout")
+                Some("a member that joins (epoch 0) must send its rebalance timeout")
             }
-            0 if owns => Some("a member that joins (epoch 0) has no tasks yet"),
+            0 if owns_tasks => Some("a member that joins (epoch 0) has no tasks yet"),
             0 => match &self.topology {
                 Some(topology) => topology.flaw(),
-                None => Some("a member that joins (epoch 0) says its topology"),
+                None => Some("a member that joins (epoch 0) must send its topology"),
             },
             _ if self.topology.is_some() => {
-                Some("only a member that joins (epoch 0) says its topology")
+                Some("only a member that joins (epoch 0) may send its topology")
             }
             AWAY if self.instance.is_none() => {
                 Some("only a static member, which has an instance id, leaves with epoch -2")
@@ -38,35 +38,37 @@ impl StreamsHeartbeat {
 }
 
 impl Streams {
+    /// Handles a heartbeat. A negative epoch leaves the group.
     pub(in super::super) fn heartbeat(
         &mut self,
-        beat: &StreamsHeartbeat,
+        request: &StreamsHeartbeat,
         cx: &mut Cx<'_>,
     ) -> Result<StreamsBeat> {
-        match beat.epoch {
+        match request.epoch {
             0.. => {
-                self.judge(beat, cx)?;
-                self.stay(beat, cx)
+                self.judge(request, cx)?;
+                self.stay(request, cx)
             }
-            _ => self.leave(beat, cx),
+            _ => self.leave(request, cx),
         }
     }
 
-    /// Whether a member may join or stay as it asks to. Nothing has changed yet.
-    pub(in super::super) fn judge(&self, beat: &StreamsHeartbeat, cx: &Cx<'_>) -> Result<()> {
+    /// Checks whether the member may join or stay, and whether its topology is acceptable. Changes
+    /// nothing.
+    pub(in super::super) fn judge/*>check_admission*/(&self, request: &StreamsHeartbeat, cx: &Cx<'_>) -> Result<()> {
         let claim = Claim {
-            member: &beat.member,
-            instance: beat.instance.as_deref(),
-            epoch: beat.epoch,
+            member: &request.member,
+            instance: request.instance.as_deref(),
+            epoch: request.epoch,
         };
         let members_max = cx.settings().members_max;
         admit(&claim, &self.members, &self.statics, members_max, || {
-            beat.owned.clone()
+            request.owned.clone()
         })?;
-        match (&beat.topology, &self.topology) {
-            // One that is older may stay, and is told so.
-            (Some(own), Some(known))
-                if own != known && own.epoch >= known.epoch && !self.is_alone(beat) =>
+        match (&request.topology, &self.topology) {
+            // A member with an older topology is admitted, and gets the status `StaleTopology`.
+            (Some(requested), Some(existing))
+                if requested != existing && requested.epoch >= existing.epoch && !self.is_alone(request) =>
             {
                 Err(Error::OtherTopology)
             }
@@ -74,71 +76,74 @@ impl Streams {
         }
     }
 
-    /// Whether nobody else is in the group: the topology is for this member to say.
-    fn is_alone(&self, beat: &StreamsHeartbeat) -> bool {
-        let holder = beat.instance.as_ref().and_then(|i| self.statics.get(i));
+    /// Returns whether the group has no other member, so that the sender may replace the topology.
+    fn is_alone(&self, request: &StreamsHeartbeat) -> bool {
+        let holder = request.instance.as_ref().and_then(|i| self.statics.get(i));
         let mut members = self.members.keys();
-        members.all(|id| *id == beat.member || Some(id) == holder)
+        members.all(|id| *id == request.member || Some(id) == holder)
     }
 
-    fn stay(&mut self, beat: &StreamsHeartbeat, cx: &mut Cx<'_>) -> Result<StreamsBeat> {
-        let id = beat.member.as_str();
+    /// Handles the heartbeat of a member that joins or stays: updates its metadata and the target,
+    /// and reconciles its tasks.
+    fn stay/*>join_or_update*/(&mut self, request: &StreamsHeartbeat, cx: &mut Cx<'_>) -> Result<StreamsBeat> {
+        let id = request.member.as_str();
         self.await_others(cx);
-        let entry = self.enter(id, beat.instance.as_deref(), cx);
-        let moved = self.want(id, self.wishes(beat), entry, cx);
-        let topology = beat.topology.as_ref();
-        let adopted = topology.is_some_and(|topology| self.adopt(topology, cx));
+        let join_kind = self.enter(id, request.instance.as_deref(), cx);
+        let process_changed = self.want(id, self.wishes(request), join_kind, cx);
+        let topology = request.topology.as_ref();
+        let topology_changed = topology.is_some_and(|topology| self.adopt(topology, cx));
         let standbys = cx.streams().standbys;
-        let copied = std::mem::replace(&mut self.standbys, standbys) != standbys;
-        let looked = self.look(cx);
-        let begins = self.is_under_way() != self.validated;
-        if adopted || looked || begins || entry == Entry::New || moved || copied {
+        let standbys_changed = std::mem::replace(&mut self.standbys, standbys) != standbys;
+        let topics_changed = self.look(cx);
+        let readiness_changed = self.is_under_way() != self.validated;
+        if topology_changed || topics_changed || readiness_changed || join_kind == Entry::New || process_changed || standbys_changed {
             self.bump(cx);
         }
         self.aim(cx);
-        // A member that joins has nothing, whether it says so or not.
-        let nothing = Tasks::default();
-        let owned = beat.owned.as_ref();
-        let owned = owned.or((beat.epoch == 0).then_some(&nothing));
-        let changed = self.reconcile(id, owned, cx);
+        // A joining member owns no task, even if it omits the list.
+        let empty = Tasks::default();
+        let owned = request.owned.as_ref();
+        let owned = owned.or((request.epoch == 0).then_some(&empty));
+        let tasks_changed = self.reconcile(id, owned, cx);
         self.touch(id, cx);
         self.wake(cx);
-        if beat.shutdown {
+        if request.shutdown {
             self.shutdown = Some(id.to_owned());
         }
         let statuses = self.statuses(id);
         let member = self.members.get_mut(id).ok_or(Error::UnknownMember)?;
-        if let Some(offsets) = &beat.offsets {
+        if let Some(offsets) = &request.offsets {
             member.offsets.clone_from(offsets);
         }
-        if let Some(offsets) = &beat.end_offsets {
+        if let Some(offsets) = &request.end_offsets {
             member.end_offsets.clone_from(offsets);
         }
         let epoch = member.standing.epoch;
         let assigned = member.standing.assigned.clone();
-        // An answer may have been lost: what a member says that it has shows it.
-        let behind = beat.epoch != epoch || beat.owned.as_ref().is_some_and(|o| *o != assigned);
+        // If an earlier reply was lost, the member's epoch or tasks differ. Then send the tasks
+        // again.
+        let is_outdated = request.epoch != epoch || request.owned.as_ref().is_some_and(|o| *o != assigned);
         let plan = self.plan.as_ref();
         Ok(StreamsBeat {
             member: id.to_owned(),
             epoch,
-            tasks: (changed || behind).then_some(assigned),
+            tasks: (tasks_changed || is_outdated).then_some(assigned),
             statuses,
             endpoints_epoch: self.endpoints_epoch,
-            endpoints: (beat.endpoints_epoch != self.endpoints_epoch)
+            endpoints: (request.endpoints_epoch != self.endpoints_epoch)
                 .then(|| self.endpoints(cx.at.topics)),
             missing: plan.map(|plan| plan.missing.clone()).unwrap_or_default(),
         })
     }
 
-    /// The topology of the first member is the group's. True if it is another one: its tasks may be others,
-    /// also for the same topics.
-    fn adopt(&mut self, topology: &Topology, cx: &mut Cx<'_>) -> bool {
-        let older = self
+    /// Stores a joining member's topology as the group's, unless other members run a newer one.
+    /// Returns whether it has changed, which may change the tasks even for the same topics.
+    fn adopt/*>adopt_topology*/(&mut self, topology: &Topology, cx: &mut Cx<'_>) -> bool {
+        let is_older = self
             .topology
             .as_ref()
-            .is_some_and(|known| known.epoch > topology.epoch);
-        if self.topology.as_ref() == Some(topology) || older && self.members.len() > 1 {
+            .is_some_and(|existing| existing.epoch > topology.epoch);
+        if self.topology.as_ref() == Some(topology) || is_older && self.members.len() > 1 {
             return false;
         }
         cx.store(super::records::topology(&self.id, topology));
@@ -147,73 +152,75 @@ impl Streams {
         true
     }
 
-    /// What the member says of itself now. What it does not say has not changed, but for one that
-    /// starts anew.
-    fn wishes(&self, beat: &StreamsHeartbeat) -> Wishes {
-        let known = self.members.get(&beat.member).filter(|_| beat.epoch != 0);
-        let before = known.map(|member| member.wishes.clone());
-        let before = before.unwrap_or_else(|| Wishes {
-            // It shares its state with nobody that is known.
-            process: beat.member.clone(),
+    /// Returns the member's metadata with a heartbeat applied. Omitted fields keep their values,
+    /// unless the member joins with epoch 0.
+    fn wishes/*>updated_metadata*/(&self, request: &StreamsHeartbeat) -> Wishes {
+        let existing = self.members.get(&request.member).filter(|_| request.epoch != 0);
+        let previous = existing.map(|member| member.wishes.clone());
+        let previous = previous.unwrap_or_else(|| Wishes {
+            // Without a process id, the member counts as a process of its own.
+            process: request.member.clone(),
             ..Wishes::default()
         });
-        let topology = beat.topology.as_ref();
+        let topology = request.topology.as_ref();
         Wishes {
-            instance: beat.instance.clone().or(before.instance),
-            rack: beat.rack.clone().or(before.rack),
-            client: beat.client.clone(),
-            rebalance_ms: beat.rebalance_ms.unwrap_or(before.rebalance_ms),
-            topology_epoch: topology.map_or(before.topology_epoch, |topology| topology.epoch),
-            process: beat.process.clone().unwrap_or(before.process),
-            endpoint: beat.endpoint.clone().or(before.endpoint),
-            tags: beat.tags.clone().unwrap_or(before.tags),
+            instance: request.instance.clone().or(previous.instance),
+            rack: request.rack.clone().or(previous.rack),
+            client: request.client.clone(),
+            rebalance_ms: request.rebalance_ms.unwrap_or(previous.rebalance_ms),
+            topology_epoch: topology.map_or(previous.topology_epoch, |topology| topology.epoch),
+            process: request.process.clone().unwrap_or(previous.process),
+            endpoint: request.endpoint.clone().or(previous.endpoint),
+            tags: request.tags.clone().unwrap_or(previous.tags),
         }
     }
 
+    /// Returns the conditions to report to a member, each with a message.
     fn statuses(&self, id: &str) -> Vec<(Status, String)> {
-        let mut all = Vec::new();
-        let own = self.members.get(id).map_or(0, |m| m.wishes.topology_epoch);
-        let known = self.topology.as_ref().map_or(0, |topology| topology.epoch);
-        if own < known {
-            let why =
-                format!("the member's topology is of epoch {own}, and the group's of {known}");
-            all.push((Status::StaleTopology, why));
+        let mut statuses = Vec::new();
+        let member_epoch = self.members.get(id).map_or(0, |m| m.wishes.topology_epoch);
+        let group_epoch = self.topology.as_ref().map_or(0, |topology| topology.epoch);
+        if member_epoch < group_epoch {
+            let message =
+                format!("the member's topology has epoch {member_epoch}, and the group's has {group_epoch}");
+            statuses.push((Status::StaleTopology, message));
         }
-        all.extend(self.plan.as_ref().and_then(|plan| plan.flaw.clone()));
+        statuses.extend(self.plan.as_ref().and_then(|plan| plan.flaw.clone()));
         if self.delayed.is_some() {
-            let why = "the group is new, and waits for more members";
-            all.push((Status::Delayed, why.to_owned()));
+            let message = "the group is new, and waits for more members";
+            statuses.push((Status::Delayed, message.to_owned()));
         }
         if let Some(id) = &self.shutdown {
-            let why = format!("member {id} has asked for the application to stop");
-            all.push((Status::Shutdown, why));
+            let message = format!("member {id} has requested that the application stop");
+            statuses.push((Status::Shutdown, message));
         }
-        all
+        statuses
     }
 
-    fn leave(&mut self, beat: &StreamsHeartbeat, cx: &mut Cx<'_>) -> Result<StreamsBeat> {
-        if let Some(instance) = &beat.instance {
+    /// Handles the heartbeat of a member that leaves, for good or temporarily as a static member.
+    fn leave(&mut self, request: &StreamsHeartbeat, cx: &mut Cx<'_>) -> Result<StreamsBeat> {
+        if let Some(instance) = &request.instance {
             let holder = self.statics.get(instance).ok_or(Error::UnknownMember)?;
-            if *holder != beat.member {
+            if *holder != request.member {
                 return Err(Error::FencedInstance);
             }
         }
-        let member = self.members.get(&beat.member).ok_or(Error::UnknownMember)?;
-        if beat.shutdown {
-            self.shutdown = Some(beat.member.clone());
+        let member = self.members.get(&request.member).ok_or(Error::UnknownMember)?;
+        if request.shutdown {
+            self.shutdown = Some(request.member.clone());
         }
-        if beat.epoch == AWAY {
-            // It keeps what it has, for as long as its session lasts.
-            let standing = member.standing.left_at(AWAY);
-            self.stand(&beat.member, standing, cx);
+        if request.epoch == AWAY {
+            // A static member keeps its tasks until its session expires.
+            let current = member.standing.left_at(AWAY);
+            self.stand(&request.member, current, cx);
             self.end_shutdown();
         } else {
-            self.remove(&beat.member, cx);
+            self.remove(&request.member, cx);
             self.shrunk(cx);
         }
         Ok(StreamsBeat {
-            member: beat.member.clone(),
-            epoch: beat.epoch,
+            member: request.member.clone(),
+            epoch: request.epoch,
             ..StreamsBeat::default()
         })
     }

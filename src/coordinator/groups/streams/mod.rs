@@ -1,20 +1,20 @@
-//! Groups of Kafka Streams (KIP-1071): the coordinator knows the application's topology, has its internal
-//! topics made, and gives tasks to its threads.
+//! Kafka Streams groups (KIP-1071): the coordinator stores the application's topology, reports the
+//! internal topics to create, and assigns tasks to the application's threads.
 //!
-//! A topology consists of *parts* (Kafka's subtopologies). A part has one *task* per partition of its input,
-//! and [`plan`] says how many. A task is *active* at one member at most. Other members may have it as a
-//! *standby*, with a copy of its state. The members of one *process* share a directory with that state, so a
-//! process has a task once, whatever the role.
+//! A topology consists of *subtopologies*. Each has one *task* per partition of its input, which
+//! [`plan`] determines. A task is *active* at one member at most. Other members may have it as a
+//! *standby*, which replicates its state. The members of one *process* share a state directory, so
+//! a process has a task at most once, whatever the role.
 //!
-//! Epochs, targets and the way to them are those of KIP-848: see [`super::consumer`]. As long as topics are
-//! missing, or a new group waits for more members, the target is that nobody has a task.
+//! Epochs, targets and reconciliation are those of KIP-848: see [`super::consumer`]. The target is
+//! empty while topics are missing, or while a new group waits for more members.
 
 mod assignor;
 mod endpoints;
 mod group;
 mod heartbeat;
 mod member;
-mod places;
+mod places/*>membership*/;
 mod plan;
 mod records;
 mod replay;

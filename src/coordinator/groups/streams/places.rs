@@ -1,4 +1,4 @@
-//! Members and what they have: how they come, get tasks, let go of them, and go.
+//! The life cycle of a Kafka Streams group's members: joining, reconciliation, leaving and expiry.
 
 use std::collections::BTreeSet;
 
@@ -13,35 +13,40 @@ use crate::groups::consumer::hash_of_topics;
 use crate::groups::cx::Cx;
 use crate::groups::standing::{AWAY, Phase, Target};
 
-/// How a member comes.
+/// The exclusive bound of the random epoch with which a loaded group's endpoint information starts.
+const INITIAL_ENDPOINTS_EPOCH_END: u64 = 1 << 30;
+
+/// The way in which the sender of a heartbeat has become a member of the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Entry {
-    /// It was there.
-    Known,
+pub(super) enum Entry/*>JoinKind*/ {
+    /// The sender was a member already.
+    Known/*>Existing*/,
+    /// The sender is an additional member, so the group needs a new target.
     New,
-    /// In place of a static member, with all that it had: nothing changes for others.
-    Successor,
+    /// The sender replaces a static member and inherits its tasks. Nothing changes for the others.
+    Successor/*>StaticReplacement*/,
 }
 
 impl Streams {
-    /// Raises the epoch: the target is made anew by the next heartbeat.
-    pub(super) fn bump(&mut self, cx: &mut Cx<'_>) {
+    /// Increments and stores the group epoch. The next heartbeat computes a new target.
+    pub(super) fn bump/*>bump_epoch*/(&mut self, cx: &mut Cx<'_>) {
         self.epoch += 1;
         self.since = cx.wall();
         self.validated = self.is_under_way();
         cx.store(records::epoch(self));
     }
 
-    /// Somebody joins a group without members: it waits for more of them.
-    pub(super) fn await_others(&mut self, cx: &mut Cx<'_>) {
+    /// Starts the wait for more members, if the group is still empty.
+    pub(super) fn await_others/*>start_initial_delay*/(&mut self, cx: &mut Cx<'_>) {
         let delay = cx.streams().initial_delay;
         if self.members.is_empty() && !delay.is_zero() {
             self.delayed = Some(cx.wake_in(delay));
         }
     }
 
-    /// Looks at the topics again if they may have changed. True if the tasks may be others.
-    pub(super) fn look(&mut self, cx: &mut Cx<'_>) -> bool {
+    /// Computes the plan again if the topics may have changed. Returns whether the topology's
+    /// topics or their sizes differ.
+    pub(super) fn look/*>refresh_topics*/(&mut self, cx: &mut Cx<'_>) -> bool {
         let changed = std::mem::take(&mut self.topics_changed);
         if !changed && self.plan.is_some() {
             return false;
@@ -54,19 +59,20 @@ impl Streams {
         std::mem::replace(&mut self.hash, hash) != hash
     }
 
-    /// Makes the target of the group's epoch, if it is not made yet.
-    pub(super) fn aim(&mut self, cx: &mut Cx<'_>) {
+    /// Computes and stores the target assignment for the current epoch, unless that is done
+    /// already.
+    pub(super) fn aim/*>update_target*/(&mut self, cx: &mut Cx<'_>) {
         if self.target_epoch >= self.epoch {
             return;
         }
         let members = self.members.iter();
-        let nothing = Plan::default();
+        let empty = Plan::default();
         let plan = self.plan.as_ref().filter(|_| self.is_under_way());
         let target = assignor::assign(&Input {
             members: members
                 .map(|(id, member)| (id.as_str(), member.wishes.process.as_str()))
                 .collect_tree(),
-            parts: &plan.unwrap_or(&nothing).parts,
+            parts: &plan.unwrap_or(&empty).parts,
             before: &self.target,
             standbys: self.standbys,
         });
@@ -80,7 +86,8 @@ impl Streams {
         cx.store(records::target_epoch(&self.id, self.target_epoch));
     }
 
-    /// Brings a member one step nearer to its target. True if what it has has changed.
+    /// Moves a member one step towards its target assignment. `owned` has the tasks that it
+    /// reports. Returns whether its assigned tasks have changed.
     pub(super) fn reconcile(&mut self, id: &str, owned: Option<&Tasks>, cx: &mut Cx<'_>) -> bool {
         let Some(member) = self.members.get(id) else {
             return false;
@@ -89,13 +96,15 @@ impl Streams {
             return false;
         }
         let others = || self.members.iter().filter(|(other, _)| *other != id);
+        // The threads of a process share a state directory, so only one may have a task in any
+        // role.
         let state_is_free = |task: &Task| {
             let process = &member.wishes.process;
             !others().any(|(_, other)| other.wishes.process == *process && other.holds(task))
         };
         let active_is_free =
             |task: &Task| state_is_free(task) && !others().any(|(_, other)| other.processes(task));
-        let idle = |tasks: &BTreeSet<Task>| {
+        let free_replicas = |tasks: &BTreeSet<Task>| {
             let free = tasks.iter().filter(|task| state_is_free(task));
             free.cloned().collect_tree()
         };
@@ -104,13 +113,13 @@ impl Streams {
                 let free = wanted.active.iter().filter(|task| active_is_free(task));
                 free.cloned().collect_tree()
             },
-            standby: idle(&wanted.standby),
-            warmup: idle(&wanted.warmup),
+            standby: free_replicas(&wanted.standby),
+            warmup: free_replicas(&wanted.warmup),
         };
-        let nothing = Tasks::default();
+        let empty = Tasks::default();
         let next = member.standing.next(&Target {
             epoch: self.target_epoch,
-            assigned: self.target.get(id).unwrap_or(&nothing),
+            assigned: self.target.get(id).unwrap_or(&empty),
             owned,
             free: &free,
         });
@@ -122,8 +131,8 @@ impl Streams {
         changed
     }
 
-    /// Puts a member where it stands now.
-    pub(super) fn stand(&mut self, id: &str, next: Standing, cx: &mut Cx<'_>) {
+    /// Stores and applies a member's new assignment, and starts or stops its revocation timeout.
+    pub(super) fn stand/*>update_assignment*/(&mut self, id: &str, next: Standing, cx: &mut Cx<'_>) {
         cx.store(records::standing(&self.id, id, &next));
         let Some(member) = self.members.get_mut(id) else {
             return;
@@ -138,67 +147,72 @@ impl Streams {
         };
     }
 
-    /// A member is in the group from now on. A static one takes over what the one before it had.
-    pub(super) fn enter(&mut self, id: &str, instance: Option<&str>, cx: &mut Cx<'_>) -> Entry {
+    /// Adds a member, unless it exists. A static member takes over the tasks and the target of the
+    /// previous member with its instance id.
+    pub(super) fn enter/*>add_member*/(&mut self, id: &str, instance: Option<&str>, cx: &mut Cx<'_>) -> Entry {
         let holder = instance.and_then(|instance| self.statics.get(instance));
-        let before = holder.filter(|holder| *holder != id).cloned();
-        let known = self.members.contains_key(id);
-        let Some(before) = before else {
+        let previous = holder.filter(|holder| *holder != id).cloned();
+        let is_member = self.members.contains_key(id);
+        let Some(previous) = previous else {
             self.members.entry(id.to_owned()).or_default();
-            return if known { Entry::Known } else { Entry::New };
+            return if is_member { Entry::Known } else { Entry::New };
         };
-        if known {
-            // It was somebody else until now, and lets go of that.
+        if is_member {
+            // The member id was in use without this instance id. That membership ends first.
             self.remove(id, cx);
         }
-        let member = self.members.get(&before).cloned().unwrap_or_default();
-        let target = self.target.get(&before).cloned().unwrap_or_default();
-        self.remove(&before, cx);
+        let member = self.members.get(&previous).cloned().unwrap_or_default();
+        let target = self.target.get(&previous).cloned().unwrap_or_default();
+        self.remove(&previous, cx);
         cx.store(records::target(&self.id, id, &target));
         self.target.insert(id.to_owned(), target);
-        let standing = member.standing.left_at(0);
+        let inherited = member.standing.left_at(0);
         self.members.insert(id.to_owned(), member);
-        self.stand(id, standing, cx);
-        if known { Entry::New } else { Entry::Successor }
+        self.stand(id, inherited, cx);
+        if is_member { Entry::New } else { Entry::Successor }
     }
 
-    /// Takes what a member says of itself, and stores it. True if its state is in another place.
-    pub(super) fn want(&mut self, id: &str, wishes: Wishes, entry: Entry, cx: &mut Cx<'_>) -> bool {
-        let before = self.members.get(id).map(|member| member.wishes.clone());
-        let before = before.unwrap_or_default();
-        if entry == Entry::Known && wishes == before {
+    /// Applies and stores a member's metadata, if that is new. Returns whether its process id has
+    /// changed.
+    pub(super) fn want/*>update_metadata*/(&mut self, id: &str, metadata: Wishes, join_kind: Entry, cx: &mut Cx<'_>) -> bool {
+        let previous = self.members.get(id).map(|member| member.wishes.clone());
+        let previous = previous.unwrap_or_default();
+        if join_kind == Entry::Known && metadata == previous {
             return false;
         }
-        cx.store(records::wishes(&self.id, id, &wishes));
-        if wishes.endpoint != before.endpoint {
+        cx.store(records::wishes(&self.id, id, &metadata));
+        if metadata.endpoint != previous.endpoint {
             self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
         }
-        let moved = wishes.process != before.process;
-        self.note(id, wishes);
-        moved
+        let process_changed = metadata.process != previous.process;
+        self.note(id, metadata);
+        process_changed
     }
 
-    /// As [`Streams::want`], without a record.
-    pub(super) fn note(&mut self, id: &str, wishes: Wishes) {
+    /// Sets a member's metadata and registers its instance id, without storing a record. Creates
+    /// the member if needed.
+    pub(super) fn note/*>set_metadata*/(&mut self, id: &str, metadata: Wishes) {
         self.forget_instance(id);
-        if let Some(instance) = &wishes.instance {
+        if let Some(instance) = &metadata.instance {
             self.statics.insert(instance.clone(), id.to_owned());
         }
-        self.members.entry(id.to_owned()).or_default().wishes = wishes;
+        self.members.entry(id.to_owned()).or_default().wishes = metadata;
     }
 
-    fn forget_instance(&mut self, id: &str) {
+    /// Frees the instance id of the member `id`, if it has one.
+    fn forget_instance/*>unregister_instance*/(&mut self, id: &str) {
         self.statics.retain(|_, holder| holder != id);
     }
 
-    /// A member is gone, and what it had is free.
-    pub(super) fn forget(&mut self, id: &str) -> Option<Member> {
+    /// Removes a member from memory, which releases its tasks, without storing a record.
+    pub(super) fn forget/*>drop_member*/(&mut self, id: &str) -> Option<Member> {
         self.forget_instance(id);
         self.members.remove(id)
     }
 
-    /// Takes a member out. Once all who leave are out, the caller says [`Streams::shrunk`].
-    pub(super) fn remove(&mut self, id: &str, cx: &mut Cx<'_>) {
+    /// Removes a member, and emits its tombstones. After the last removal, the caller must call
+    /// [`Streams::shrunk`].
+    pub(super) fn remove/*>remove_member*/(&mut self, id: &str, cx: &mut Cx<'_>) {
         let Some(member) = self.forget(id) else {
             return;
         };
@@ -211,16 +225,17 @@ impl Streams {
         cx.store(records::no_wishes(&self.id, id));
     }
 
-    /// Once every member has stopped, the application may start again.
-    pub(super) fn end_shutdown(&mut self) {
+    /// Clears the shutdown request once every member has left, so that the application may start
+    /// again.
+    pub(super) fn end_shutdown/*>clear_shutdown_if_stopped*/(&mut self) {
         let mut members = self.members.values();
         if members.all(|member| member.standing.epoch == AWAY) {
             self.shutdown = None;
         }
     }
 
-    /// Members are out: what they had is for the others.
-    pub(super) fn shrunk(&mut self, cx: &mut Cx<'_>) {
+    /// Bumps the epoch after members were removed, so that their tasks are reassigned.
+    pub(super) fn shrunk/*>on_members_removed*/(&mut self, cx: &mut Cx<'_>) {
         if self.members.is_empty() {
             self.delayed = None;
         }
@@ -229,39 +244,44 @@ impl Streams {
         self.bump(cx);
     }
 
-    /// Time has passed: members that are silent, or did not let go in time of what they had to, are lost.
+    /// Removes the members whose session or rebalance timeout has expired, and ends the initial
+    /// delay when it is over.
     pub(in super::super) fn tick(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now();
-        let lost = self.members.iter().filter(|(_, m)| m.due() <= now);
-        let lost: Vec<String> = lost.map(|(id, _)| id.clone()).collect();
-        for id in &lost {
+        let expired = self.members.iter().filter(|(_, m)| m.due() <= now);
+        let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+        for id in &expired {
             self.remove(id, cx);
         }
-        // The next heartbeat notices.
+        // After the delay, the next heartbeat bumps the epoch.
         self.delayed.take_if(|until| *until <= now);
-        if !lost.is_empty() {
+        if !expired.is_empty() {
             self.shrunk(cx);
         }
         self.wake(cx);
     }
 
-    pub(super) fn wake(&self, cx: &mut Cx<'_>) {
+    /// Requests a tick at the earliest deadline of a member, or at the end of the initial delay.
+    pub(super) fn wake/*>schedule_tick*/(&self, cx: &mut Cx<'_>) {
         let members = self.members.values().map(Member::due);
         if let Some(next) = members.chain(self.delayed).min() {
             cx.wake_at(next);
         }
     }
 
-    /// The state is loaded, or nobody could be heard for a while: every member has its session, and its
-    /// time to let go of what it has to. One that never said what it is is none; its records stay where
-    /// they are, and if it ever joins, newer ones take their place.
-    pub(in super::super) fn resume(&mut self, cx: &mut Cx<'_>) {
+    /// Restarts the session and rebalance timeouts of all members, after loading or after a stall.
+    ///
+    /// Also drops assignments that have no member metadata. Their records stay in the log, and are
+    /// superseded if that member ever joins.
+    pub(in super::super) fn resume/*>restart_timers*/(&mut self, cx: &mut Cx<'_>) {
         self.nameless.clear();
         let members = &self.members;
         self.target.retain(|id, _| members.contains_key(id));
         if self.endpoints_epoch == 0 {
-            // Members may know of an epoch of the coordinator before this one.
-            self.endpoints_epoch = i32::try_from(cx.random.below(1 << 30)).unwrap_or(0);
+            // Members may have an epoch from the previous coordinator. A random one is unlikely to
+            // equal it.
+            let epoch = cx.random.below(INITIAL_ENDPOINTS_EPOCH_END);
+            self.endpoints_epoch = i32::try_from(epoch).unwrap_or(0);
         }
         let delay = cx.streams().initial_delay;
         self.delayed = self.delayed.map(|_| cx.wake_in(delay));
@@ -277,8 +297,8 @@ impl Streams {
         self.wake(cx);
     }
 
-    /// It has been heard of: its session begins anew.
-    pub(super) fn touch(&mut self, id: &str, cx: &mut Cx<'_>) {
+    /// Restarts a member's session timeout.
+    pub(super) fn touch/*>renew_session*/(&mut self, id: &str, cx: &mut Cx<'_>) {
         let session = cx.streams().session;
         if let Some(member) = self.members.get_mut(id) {
             member.deadline = cx.wake_in(session);

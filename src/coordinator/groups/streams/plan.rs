@@ -1,8 +1,9 @@
-//! What follows from a topology and the topics that there are: tasks, or what stands in their way.
+//! Derives the tasks and the internal topics from a topology and the existing topics.
 //!
-//! A repartition topic gets as many partitions as the largest input of the parts that write to it, unless the
-//! application says a number. Topics that are joined need the same number. A changelog has a partition per
-//! task. A topic that is there already keeps its number, and if that is another one, nothing can run.
+//! A repartition topic gets as many partitions as the largest input of the subtopology that writes
+//! to it, unless the application specifies a number. Copartitioned topics need the same number. A
+//! changelog has one partition per task. An existing topic keeps its number, and no task can run if
+//! that is the wrong one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,193 +12,208 @@ use corelog_base::CollectTree;
 use super::{InternalTopic, Status, Subtopology, Topology};
 use crate::Topics;
 
-/// Of one group; with more, nothing runs.
+/// The most tasks of one group. A group with more gets no assignment.
 const TASKS_MAX: u64 = 50_000;
 
+/// The tasks that a topology has with the existing topics, or the problem that prevents them from
+/// running.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Plan {
-    /// By id; none as long as there is a flaw.
-    pub(super) parts: BTreeMap<String, Part>,
-    pub(super) flaw: Option<(Status, String)>,
-    /// Topics that are to be made, with their partitions.
-    pub(super) missing: Vec<InternalTopic>,
+pub(super) struct Plan/*>TopologyPlan*/ {
+    /// The tasks of each subtopology, by id. It is empty while there is a problem.
+    pub(super) parts/*>subtopologies*/: BTreeMap<String, Part>,
+    /// The reason why no task can run, with a message.
+    pub(super) flaw/*>problem*/: Option<(Status, String)>,
+    /// The internal topics to create, with their partition counts.
+    pub(super) missing/*>missing_topics*/: Vec<InternalTopic>,
 }
 
+/// The number and the kind of one subtopology's tasks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Part {
-    pub(super) tasks: u32,
-    /// Its tasks have a state that others may have copies of.
+pub(super) struct Part/*>SubtopologyPlan*/ {
+    pub(super) tasks/*>task_count*/: u32,
+    /// Whether the tasks have changelogs, so that they can have standbys.
     pub(super) stateful: bool,
 }
 
-type Flaw = (Status, String);
+/// The reason why a topology's tasks cannot run, with a message.
+type Flaw/*>PlanProblem*/ = (Status, String);
 
-/// How many partitions topics have, or will have once they are made.
-struct Counts<'a> {
+/// The partition counts that a topology's topics have, or will have once they are created.
+struct Counts/*>PartitionCounts*/<'a> {
     topics: &'a dyn Topics,
-    decided: BTreeMap<&'a str, u32>,
+    /// The counts that were specified or derived for repartition topics.
+    decided/*>planned*/: BTreeMap<&'a str, u32>,
 }
 
 impl Plan {
-    pub(super) fn of(topology: &Topology, topics: &dyn Topics) -> Plan {
-        let flawed = |flaw| Plan {
-            flaw: Some(flaw),
+    /// Plans a topology against the existing topics.
+    pub(super) fn of/*>new*/(topology: &Topology, topics: &dyn Topics) -> Plan {
+        let with_problem = |problem| Plan {
+            flaw: Some(problem),
             ..Plan::default()
         };
-        let (parts, missing) = match decide(topology, topics) {
-            Ok(decided) => decided,
-            Err(flaw) => return flawed(flaw),
+        let (subtopologies, missing) = match decide(topology, topics) {
+            Ok(resolved) => resolved,
+            Err(problem) => return with_problem(problem),
         };
         if missing.is_empty() {
             return Plan {
-                parts,
+                parts: subtopologies,
                 ..Plan::default()
             };
         }
         let names = missing.iter().map(|topic| topic.name.as_str());
-        let why = format!("internal topics are missing: {}", list(names));
+        let message = format!("internal topics are missing: {}", list(names));
         Plan {
             missing,
-            ..flawed((Status::MissingInternal, why))
+            ..with_problem((Status::MissingInternal, message))
         }
     }
 
+    /// Returns whether the tasks can run.
     pub(super) fn is_ready(&self) -> bool {
         self.flaw.is_none()
     }
 }
 
-fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
+fn list/*>join_names*/<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
-type Decided = (BTreeMap<String, Part>, Vec<InternalTopic>);
+/// The tasks of each subtopology, and the internal topics that are missing.
+type Decided/*>ResolvedTopology*/ = (BTreeMap<String, Part>, Vec<InternalTopic>);
 
-fn decide(topology: &Topology, topics: &dyn Topics) -> Result<Decided, Flaw> {
+/// Determines the partition counts of all topics, and from them the tasks and the missing internal
+/// topics.
+fn decide/*>resolve_topology*/(topology: &Topology, topics: &dyn Topics) -> Result<Decided, Flaw> {
     let mut counts = Counts {
         topics,
         decided: BTreeMap::new(),
     };
     counts.find_sources(topology)?;
     counts.repartition(topology)?;
-    for part in &topology.parts {
-        counts.copartition(part)?;
+    for subtopology in &topology.parts {
+        counts.copartition(subtopology)?;
     }
-    let mut parts = BTreeMap::new();
+    let mut subtopologies = BTreeMap::new();
     let mut missing = Vec::new();
-    for part in &topology.parts {
-        let tasks = part.inputs().filter_map(|name| counts.of(name)).max();
+    for subtopology in &topology.parts {
+        let tasks = subtopology.inputs().filter_map(|name| counts.of(name)).max();
         let tasks = tasks.unwrap_or(0);
-        for topic in &part.repartitions {
-            let wanted = counts.decided.get(topic.name.as_str()).copied();
-            counts.check(topic, wanted, &mut missing)?;
+        for topic in &subtopology.repartitions {
+            let required = counts.decided.get(topic.name.as_str()).copied();
+            counts.check(topic, required, &mut missing)?;
         }
-        // A table may be restored from the topic that it is read from.
-        let inputs: BTreeSet<&String> = part.inputs().collect_tree();
-        let own = |topic: &&InternalTopic| !inputs.contains(&topic.name);
-        for topic in part.changelogs.iter().filter(own) {
+        // A table may use its source topic as its changelog. That needs no internal topic.
+        let inputs: BTreeSet<&String> = subtopology.inputs().collect_tree();
+        let is_internal = |topic: &&InternalTopic| !inputs.contains(&topic.name);
+        for topic in subtopology.changelogs.iter().filter(is_internal) {
             counts.check(topic, Some(tasks), &mut missing)?;
         }
-        let stateful = !part.changelogs.is_empty();
-        parts.insert(part.id.clone(), Part { tasks, stateful });
+        let stateful = !subtopology.changelogs.is_empty();
+        subtopologies.insert(subtopology.id.clone(), Part { tasks, stateful });
     }
-    let tasks: u64 = parts.values().map(|part| u64::from(part.tasks)).sum();
+    let tasks: u64 = subtopologies.values().map(|subtopology| u64::from(subtopology.tasks)).sum();
     if tasks > TASKS_MAX {
-        let why = format!("{tasks} tasks are more than the {TASKS_MAX} that a group may have");
-        Err((Status::WronglyPartitioned, why))
+        let message = format!("{tasks} tasks are more than the {TASKS_MAX} that a group may have");
+        Err((Status::WronglyPartitioned, message))
     } else {
-        Ok((parts, missing))
+        Ok((subtopologies, missing))
     }
 }
 
 impl<'a> Counts<'a> {
-    fn of(&self, name: &str) -> Option<u32> {
-        let there = self.topics.named(name).map(|(_, count)| count);
-        there.or_else(|| self.decided.get(name).copied())
+    /// Returns a topic's partition count: the actual one if it exists, or else the planned one.
+    fn of/*>get*/(&self, name: &str) -> Option<u32> {
+        let actual = self.topics.named(name).map(|(_, count)| count);
+        actual.or_else(|| self.decided.get(name).copied())
     }
 
-    fn find_sources(&self, topology: &Topology) -> Result<(), Flaw> {
-        let between = topology.parts.iter().flat_map(|part| &part.repartitions);
-        let between: BTreeSet<&String> = between.map(|topic| &topic.name).collect_tree();
-        let sources = topology.parts.iter().flat_map(|part| &part.sources);
-        let lost = sources.filter(|name| self.of(name).is_none() && !between.contains(name));
-        let mut lost: Vec<&str> = lost.map(String::as_str).collect();
-        lost.sort_unstable();
-        lost.dedup();
-        if lost.is_empty() {
+    /// Checks that every source topic exists, or is one of the topology's repartition topics.
+    fn find_sources/*>check_sources_exist*/(&self, topology: &Topology) -> Result<(), Flaw> {
+        let repartitions = topology.parts.iter().flat_map(|subtopology| &subtopology.repartitions);
+        let repartitions: BTreeSet<&String> = repartitions.map(|topic| &topic.name).collect_tree();
+        let sources = topology.parts.iter().flat_map(|subtopology| &subtopology.sources);
+        let missing = sources.filter(|name| self.of(name).is_none() && !repartitions.contains(name));
+        let mut missing: Vec<&str> = missing.map(String::as_str).collect();
+        missing.sort_unstable();
+        missing.dedup();
+        if missing.is_empty() {
             Ok(())
         } else {
-            let why = format!("source topics are missing: {}", list(lost.into_iter()));
-            Err((Status::MissingSources, why))
+            let message = format!("source topics are missing: {}", list(missing.into_iter()));
+            Err((Status::MissingSources, message))
         }
     }
 
-    /// Repartition topics, from the first part on: one may follow from another.
-    fn repartition(&mut self, topology: &'a Topology) -> Result<(), Flaw> {
-        let between = || topology.parts.iter().flat_map(|part| &part.repartitions);
-        for topic in between() {
+    /// Derives the partition count of each repartition topic from the inputs of its writer. Counts
+    /// propagate along chains of such topics.
+    fn repartition/*>size_repartition_topics*/(&mut self, topology: &'a Topology) -> Result<(), Flaw> {
+        let repartitions = || topology.parts.iter().flat_map(|subtopology| &subtopology.repartitions);
+        for topic in repartitions() {
             if let Some(count) = u32::try_from(topic.partitions).ok().filter(|n| *n > 0) {
                 self.decided.insert(&topic.name, count);
             }
         }
         let mut readers: BTreeMap<&String, Vec<&Subtopology>> = BTreeMap::new();
-        for part in &topology.parts {
-            for name in part.inputs() {
-                readers.entry(name).or_default().push(part);
+        for subtopology in &topology.parts {
+            for name in subtopology.inputs() {
+                readers.entry(name).or_default().push(subtopology);
             }
         }
-        let mut settled = BTreeSet::new();
-        let mut next: VecDeque<&Subtopology> = topology.parts.iter().collect();
-        while let Some(part) = next.pop_front() {
-            if settled.contains(&part.id) {
+        let mut resolved = BTreeSet::new();
+        let mut queue: VecDeque<&Subtopology> = topology.parts.iter().collect();
+        while let Some(subtopology) = queue.pop_front() {
+            if resolved.contains(&subtopology.id) {
                 continue;
             }
-            let Some(count) = part.inputs().filter_map(|name| self.of(name)).max() else {
-                // It comes again with the first of its inputs that is decided.
+            let Some(count) = subtopology.inputs().filter_map(|name| self.of(name)).max() else {
+                // The subtopology is queued again once one of its inputs has a count.
                 continue;
             };
-            settled.insert(&part.id);
-            for sink in &part.sinks {
+            resolved.insert(&subtopology.id);
+            for sink in &subtopology.sinks {
                 if self.of(sink).is_none() {
                     self.decided.insert(sink, count);
-                    next.extend(readers.remove(sink).into_iter().flatten());
+                    queue.extend(readers.remove(sink).into_iter().flatten());
                 }
             }
         }
-        match between().find(|topic| self.of(&topic.name).is_none()) {
+        match repartitions().find(|topic| self.of(&topic.name).is_none()) {
             None => Ok(()),
             Some(topic) => {
-                let why = format!("nothing says how many partitions {} needs", topic.name);
-                Err((Status::WronglyPartitioned, why))
+                let message = format!("the number of partitions of {} cannot be determined", topic.name);
+                Err((Status::WronglyPartitioned, message))
             }
         }
     }
 
-    /// Gives topics that are joined the same number. Those that can't follow must agree already.
-    fn copartition(&mut self, part: &'a Subtopology) -> Result<(), Flaw> {
-        let follow = part.repartitions.iter().filter(|t| t.partitions == 0);
-        let follow: BTreeSet<&String> = follow.map(|topic| &topic.name).collect_tree();
-        for group in &part.copartitioned {
-            let names = part.together(group);
-            let (free, fixed): (Vec<&String>, Vec<&String>) =
-                names.into_iter().partition(|name| follow.contains(name));
-            let mut given = fixed.iter().filter_map(|name| self.of(name));
-            let count = given.next();
-            if given.any(|other| Some(other) != count) {
-                let each = fixed.iter().map(|name| {
+    /// Plans the same partition count for all topics of each copartition group. Topics with a fixed
+    /// count must already agree.
+    fn copartition/*>enforce_copartitioning*/(&mut self, subtopology: &'a Subtopology) -> Result<(), Flaw> {
+        let derived = subtopology.repartitions.iter().filter(|t| t.partitions == 0);
+        let derived: BTreeSet<&String> = derived.map(|topic| &topic.name).collect_tree();
+        for group in &subtopology.copartitioned {
+            let names = subtopology.together(group);
+            let (flexible, fixed): (Vec<&String>, Vec<&String>) =
+                names.into_iter().partition(|name| derived.contains(name));
+            let mut fixed_counts = fixed.iter().filter_map(|name| self.of(name));
+            let count = fixed_counts.next();
+            if fixed_counts.any(|other| Some(other) != count) {
+                let details = fixed.iter().map(|name| {
                     let count = self.of(name).unwrap_or(0);
                     format!("{name} has {count}")
                 });
-                let each: Vec<String> = each.collect();
-                let why = format!(
-                    "topics that are joined need as many partitions as each other: {}",
-                    list(each.iter().map(String::as_str)),
+                let details: Vec<String> = details.collect();
+                let message = format!(
+                    "topics that are joined need the same number of partitions: {}",
+                    list(details.iter().map(String::as_str)),
                 );
-                return Err((Status::WronglyPartitioned, why));
+                return Err((Status::WronglyPartitioned, message));
             }
-            let largest = || free.iter().filter_map(|name| self.of(name)).max();
+            let largest = || flexible.iter().filter_map(|name| self.of(name)).max();
             if let Some(count) = count.or_else(largest) {
-                for name in free {
+                for name in flexible {
                     self.decided.insert(name, count);
                 }
             }
@@ -205,25 +221,26 @@ impl<'a> Counts<'a> {
         Ok(())
     }
 
-    /// A topic that is not there is to be made; one that is there must have as many partitions as wanted.
-    fn check(
+    /// Adds an internal topic to `missing` if it does not exist. Fails if it exists with another
+    /// partition count than `required`.
+    fn check/*>check_internal_topic*/(
         &self,
         topic: &InternalTopic,
-        wanted: Option<u32>,
+        required: Option<u32>,
         missing: &mut Vec<InternalTopic>,
     ) -> Result<(), Flaw> {
-        let there = self.topics.named(&topic.name).map(|(_, count)| count);
-        match (there, wanted) {
-            (Some(there), Some(wanted)) if there != wanted => {
-                let why = format!(
-                    "the internal topic {} has {there} partitions, and {wanted} are needed",
+        let actual = self.topics.named(&topic.name).map(|(_, count)| count);
+        match (actual, required) {
+            (Some(actual), Some(required)) if actual != required => {
+                let message = format!(
+                    "the internal topic {} has {actual} partitions, and {required} are needed",
                     topic.name,
                 );
-                Err((Status::WronglyPartitioned, why))
+                Err((Status::WronglyPartitioned, message))
             }
-            (None, wanted) => {
+            (None, required) => {
                 missing.push(InternalTopic {
-                    partitions: i32::try_from(wanted.unwrap_or(0)).unwrap_or(i32::MAX),
+                    partitions: i32::try_from(required.unwrap_or(0)).unwrap_or(i32::MAX),
                     ..topic.clone()
                 });
                 Ok(())

@@ -1,4 +1,4 @@
-//! Which topics an application needs, and how many tasks it has.
+//! Tests of the internal topics and the tasks that follow from a topology.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -22,32 +22,34 @@ fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// The topics that are to be made, or why nothing can run.
+/// Checks the topics to create, or the reason why no task can run. Returns the task count of each
+/// subtopology.
 fn check(
-    parts: Vec<Subtopology>,
-    there: &[(&str, u32)],
+    subtopologies: Vec<Subtopology>,
+    existing: &[(&str, u32)],
     expected: Result<&[(&str, i32)], Status>,
 ) -> BTreeMap<String, u32> {
-    let topics = there.iter().zip(1..);
+    let topics = existing.iter().zip(1..);
     let topics =
         topics.map(|((name, count), id)| ((*name).to_owned(), (TopicId([id; 16]), *count)));
     let plan = Plan::of(
-        &Topology { epoch: 0, parts },
+        &Topology { epoch: 0, parts: subtopologies },
         &TestTopics(topics.collect(), None),
     );
     let missing = plan.missing.iter().map(|t| (t.name.as_str(), t.partitions));
     let missing: Vec<_> = missing.collect();
-    let found = match &plan.flaw {
+    let actual = match &plan.flaw {
         Some((status, _)) if *status != Status::MissingInternal => Err(*status),
         _ => Ok(missing.as_slice()),
     };
-    assert_eq!(found, expected, "{:?}", plan.flaw);
-    let parts = plan.parts.into_iter();
-    parts.map(|(id, part)| (id, part.tasks)).collect()
+    assert_eq!(actual, expected, "{:?}", plan.flaw);
+    let subtopologies = plan.parts.into_iter();
+    subtopologies.map(|(id, subtopology)| (id, subtopology.tasks)).collect()
 }
 
-/// Reads `a` and writes to `r`; the second reads `r` beside `b`, and has a state.
-fn joining(partitions: i32) -> Vec<Subtopology> {
+/// Returns two subtopologies. The first reads `a` and writes `r`. The second joins `r` with `b`,
+/// and is stateful.
+fn joining/*>join_topology*/(partitions: i32) -> Vec<Subtopology> {
     let first = Subtopology {
         id: "0".to_owned(),
         sources: names(&["a"]),
@@ -70,21 +72,21 @@ fn joining(partitions: i32) -> Vec<Subtopology> {
 
 #[test]
 fn topics_follow_from_each_other() {
-    let there = [("a", 3), ("b", 5)];
-    check(joining(0), &there, Ok(&[("r", 5), ("c", 5)]));
-    check(joining(5), &there, Ok(&[("r", 5), ("c", 5)]));
-    let all = [("a", 3), ("b", 5), ("r", 5), ("c", 5)];
-    let tasks = check(joining(0), &all, Ok(&[]));
+    let existing = [("a", 3), ("b", 5)];
+    check(joining(0), &existing, Ok(&[("r", 5), ("c", 5)]));
+    check(joining(5), &existing, Ok(&[("r", 5), ("c", 5)]));
+    let all_topics = [("a", 3), ("b", 5), ("r", 5), ("c", 5)];
+    let tasks = check(joining(0), &all_topics, Ok(&[]));
     assert_eq!(tasks.into_values().collect::<Vec<_>>(), [3, 5]);
-    // Without the join, it follows from what writes to it.
+    // Without the join, the count follows from the writer's input.
     let mut alone = joining(0);
     alone[1].sources.clear();
     alone[1].copartitioned.clear();
-    check(alone, &there, Ok(&[("r", 3), ("c", 3)]));
+    check(alone, &existing, Ok(&[("r", 3), ("c", 3)]));
 }
 
 #[test]
-fn what_stands_in_the_way_is_said() {
+fn what_stands_in_the_way_is_said/*>each_problem_is_reported_with_its_status*/() {
     check(joining(0), &[("b", 5)], Err(Status::MissingSources));
     let wrong = Err(Status::WronglyPartitioned);
     check(joining(4), &[("a", 3), ("b", 5)], wrong);
@@ -99,17 +101,17 @@ fn what_stands_in_the_way_is_said() {
 
 #[test]
 fn a_table_restored_from_its_source_needs_no_topic() {
-    let part = Subtopology {
+    let subtopology = Subtopology {
         id: "0".to_owned(),
         sources: names(&["a", "b"]),
         changelogs: vec![internal("a", 0)],
         ..Subtopology::default()
     };
-    check(vec![part], &[("a", 3), ("b", 5)], Ok(&[]));
+    check(vec![subtopology], &[("a", 3), ("b", 5)], Ok(&[]));
 }
 
-/// Only `t`, with two partitions. Counts how often it is asked.
-struct Counting(Cell<usize>);
+/// A cluster whose only topic is `t`, with two partitions. It counts the lookups.
+struct Counting/*>CountingTopics*/(Cell<usize>);
 
 impl Topics for Counting {
     fn named(&self, name: &str) -> Option<(TopicId, u32)> {
@@ -128,21 +130,21 @@ impl Topics for Counting {
 fn a_long_chain_is_followed_from_its_end_in_one_go() {
     const LEN: usize = 1_000;
     let name = |index: usize| format!("r{index}");
-    let part = |index: usize| Subtopology {
+    let subtopology = |index: usize| Subtopology {
         id: index.to_string(),
         repartitions: vec![internal(&name(index + 1), 0)],
         sinks: vec![name(index)],
         ..Subtopology::default()
     };
-    let mut parts: Vec<Subtopology> = (0..LEN).map(part).collect();
-    parts.push(Subtopology {
+    let mut subtopologies: Vec<Subtopology> = (0..LEN).map(subtopology).collect();
+    subtopologies.push(Subtopology {
         id: "first".to_owned(),
         sources: names(&["t"]),
         sinks: vec![name(LEN)],
         ..Subtopology::default()
     });
     let topics = Counting(Cell::new(0));
-    let plan = Plan::of(&Topology { epoch: 0, parts }, &topics);
+    let plan = Plan::of(&Topology { epoch: 0, parts: subtopologies }, &topics);
     assert_eq!(plan.missing.len(), LEN);
     assert!(plan.missing.iter().all(|topic| topic.partitions == 2));
     assert!(topics.0.get() < 10 * LEN, "{} lookups", topics.0.get());
@@ -150,25 +152,25 @@ fn a_long_chain_is_followed_from_its_end_in_one_go() {
 
 #[test]
 fn a_topology_has_bounds() {
-    let part = |id: usize, sources: usize| Subtopology {
+    let subtopology = |id: usize, sources: usize| Subtopology {
         id: "i".repeat(id),
         sources: vec!["t".to_owned(); sources],
         ..Subtopology::default()
     };
-    let flaw = |part| {
-        let parts = vec![part];
-        Topology { epoch: 0, parts }.flaw()
+    let error_of = |subtopology| {
+        let subtopologies = vec![subtopology];
+        Topology { epoch: 0, parts: subtopologies }.flaw()
     };
-    assert_eq!(flaw(part(100, 9_999)), None);
-    assert!(flaw(part(101, 1)).unwrap().contains("100 bytes"));
-    assert!(flaw(part(1, 10_000)).unwrap().contains("10,000 topics"));
-    let places = Copartitioned {
+    assert_eq!(error_of(subtopology(100, 9_999)), None);
+    assert!(error_of(subtopology(101, 1)).unwrap().contains("100 bytes"));
+    assert!(error_of(subtopology(1, 10_000)).unwrap().contains("10,000 topics"));
+    let group = Copartitioned {
         sources: vec![0; 10_000],
         ..Copartitioned::default()
     };
     let joined = Subtopology {
-        copartitioned: vec![places],
-        ..part(1, 1)
+        copartitioned: vec![group],
+        ..subtopology(1, 1)
     };
-    assert!(flaw(joined).unwrap().contains("10,000 topics"));
+    assert!(error_of(joined).unwrap().contains("10,000 topics"));
 }

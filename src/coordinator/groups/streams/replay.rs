@@ -1,4 +1,4 @@
-//! Records back into a group of Kafka Streams.
+//! Restores a Kafka Streams group from its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use corelog_wire::kafka::{Array, StreamsTaskIds};
 
 use super::group::Streams;
 use super::member::{Standing, Wishes};
-use super::records::STANDBYS;
+use super::records::{STANDBYS, STATE_UNRELEASED, STATE_UNREVOKED};
 use super::{Task, Tasks, Topology};
 use crate::Replayed;
 use crate::groups::Client;
 use crate::groups::standing::Phase;
 
-/// The group of Kafka Streams that a key is about.
-pub(in super::super) fn group_of<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
+/// Returns the group id in a key, if the key is that of a Kafka Streams group's record.
+pub(in super::super) fn group_of/*>streams_group_id*/<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
     match key {
         OffsetsKey::StreamsGroupMetadata(key) => Some(key.group_id),
         OffsetsKey::StreamsGroupMemberMetadata(key) => Some(key.group_id),
@@ -32,54 +32,58 @@ pub(in super::super) fn group_of<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
     }
 }
 
-fn tasks(parts: &Array<'_, StreamsTaskIds<'_>>) -> BTreeSet<Task> {
-    let mut all = BTreeSet::new();
-    for part in parts.iter() {
-        let partitions = part.partitions.iter();
-        all.extend(partitions.map(|partition| (part.subtopology_id.to_owned(), partition)));
+/// Decodes the tasks of one role in a target assignment.
+fn tasks/*>decode_tasks*/(subtopologies: &Array<'_, StreamsTaskIds<'_>>) -> BTreeSet<Task> {
+    let mut decoded = BTreeSet::new();
+    for subtopology in subtopologies.iter() {
+        let partitions = subtopology.partitions.iter();
+        decoded.extend(partitions.map(|partition| (subtopology.subtopology_id.to_owned(), partition)));
     }
-    all
+    decoded
 }
 
-/// Tasks that a member has, and those of which it is known since when.
-fn held(
-    parts: &Array<'_, HeldStreamsTaskIds<'_>>,
+/// Decodes a member's tasks of one role, and adds the recorded epochs of their assignment to
+/// `since`.
+fn held/*>decode_tasks_with_epochs*/(
+    subtopologies: &Array<'_, HeldStreamsTaskIds<'_>>,
     since: &mut BTreeMap<Task, i32>,
 ) -> BTreeSet<Task> {
-    let mut all = BTreeSet::new();
-    for part in parts.iter() {
-        let epochs = part.assignment_epochs.iter();
+    let mut decoded = BTreeSet::new();
+    for subtopology in subtopologies.iter() {
+        let epochs = subtopology.assignment_epochs.iter();
         let mut epochs = epochs.flat_map(|epochs| epochs.iter());
-        for partition in part.partitions.iter() {
-            let task = (part.subtopology_id.to_owned(), partition);
+        for partition in subtopology.partitions.iter() {
+            let task = (subtopology.subtopology_id.to_owned(), partition);
             if let Some(epoch) = epochs.next() {
                 since.insert(task.clone(), epoch);
             }
-            all.insert(task);
+            decoded.insert(task);
         }
     }
-    all
+    decoded
 }
 
-fn standing(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> Standing {
+/// Decodes a member's current assignment. Active tasks without a recorded epoch get the member's
+/// epoch.
+fn standing/*>decode_current_assignment*/(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> Standing {
     let mut since = BTreeMap::new();
-    let mut held = |parts| held(parts, &mut since);
+    let mut decode = |subtopologies| held(subtopologies, &mut since);
     let assigned = Tasks {
-        active: held(&value.active_tasks),
-        standby: held(&value.standby_tasks),
-        warmup: held(&value.warmup_tasks),
+        active: decode(&value.active_tasks),
+        standby: decode(&value.standby_tasks),
+        warmup: decode(&value.warmup_tasks),
     };
     let revoking = Tasks {
-        active: held(&value.active_tasks_pending_revocation),
-        standby: held(&value.standby_tasks_pending_revocation),
-        warmup: held(&value.warmup_tasks_pending_revocation),
+        active: decode(&value.active_tasks_pending_revocation),
+        standby: decode(&value.standby_tasks_pending_revocation),
+        warmup: decode(&value.warmup_tasks_pending_revocation),
     };
     Standing {
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
         phase: match value.state {
-            2 => Phase::Unrevoked,
-            3 => Phase::Unreleased,
+            STATE_UNREVOKED => Phase::Unrevoked,
+            STATE_UNRELEASED => Phase::Unreleased,
             _ => Phase::Stable,
         },
         assigned,
@@ -90,7 +94,7 @@ fn standing(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> Standing {
 }
 
 impl Streams {
-    /// Takes a record that is about this group.
+    /// Applies one of this group's records while loading.
     pub(in super::super) fn replay(
         &mut self,
         key: &OffsetsKey<'_>,
@@ -110,10 +114,10 @@ impl Streams {
             }
             (OffsetsKey::StreamsGroupTopology(_), Some(value)) => {
                 let value = StreamsGroupTopologyValue::decode(value)?;
-                let parts = value.subtopologies.iter();
+                let subtopologies = value.subtopologies.iter();
                 self.topology = Some(Topology {
                     epoch: value.epoch,
-                    parts: parts.map(|part| (&part).into()).collect(),
+                    parts: subtopologies.map(|subtopology| (&subtopology).into()).collect(),
                 });
             }
             (OffsetsKey::StreamsGroupTopology(_), None) => self.topology = None,
@@ -147,11 +151,12 @@ impl Streams {
         Ok(())
     }
 
-    fn replay_wishes(&mut self, id: &str, value: &[u8]) -> Result<(), corelog_wire::Error> {
+    /// Applies a member's metadata record, and its current assignment if that was replayed first.
+    fn replay_wishes/*>replay_member_metadata*/(&mut self, id: &str, value: &[u8]) -> Result<(), corelog_wire::Error> {
         let value = StreamsGroupMemberMetadataValue::decode(value)?;
         let endpoint = value.user_endpoint.as_ref();
         let tags = value.client_tags.iter();
-        let wishes = Wishes {
+        let metadata = Wishes {
             instance: value.instance_id.map(str::to_owned),
             rack: value.rack_id.map(str::to_owned),
             client: Client {
@@ -166,28 +171,29 @@ impl Streams {
                 .map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
                 .collect_tree(),
         };
-        self.note(id, wishes);
-        if let Some(standing) = self.nameless.remove(id)
+        self.note(id, metadata);
+        if let Some(current) = self.nameless.remove(id)
             && let Some(member) = self.members.get_mut(id)
         {
-            member.standing = standing;
+            member.standing = current;
         }
         Ok(())
     }
 
-    fn replay_standing(
+    /// Applies a member's current assignment record, or keeps it until the member's metadata is
+    /// replayed.
+    fn replay_standing/*>replay_current_assignment*/(
         &mut self,
         id: &str,
         value: Option<&[u8]>,
     ) -> Result<(), corelog_wire::Error> {
         self.nameless.remove(id);
         let value = value.map(StreamsGroupCurrentMemberAssignmentValue::decode);
-        let standing = value.transpose()?.as_ref().map(standing);
-        match (self.members.get_mut(id), standing) {
-            (Some(member), standing) => member.standing = standing.unwrap_or_default(),
-            // Compaction leaves the last record of each key: what a member says of itself may have
-            // changed since.
-            (None, Some(standing)) => drop(self.nameless.insert(id.to_owned(), standing)),
+        let current = value.transpose()?.as_ref().map(standing);
+        match (self.members.get_mut(id), current) {
+            (Some(member), current) => member.standing = current.unwrap_or_default(),
+            // Compaction keeps the last record of each key, so the member's metadata may follow.
+            (None, Some(current)) => drop(self.nameless.insert(id.to_owned(), current)),
             (None, None) => {}
         }
         Ok(())
@@ -196,8 +202,8 @@ impl Streams {
 
 #[cfg(test)]
 impl Streams {
-    /// All that its answers depend on, but for time.
-    pub(in super::super) fn portrait(&self) -> String {
+    /// Formats all state that the group's replies depend on, except for timers.
+    pub(in super::super) fn portrait/*>dump_state*/(&self) -> String {
         let members = self.members.iter();
         let members: Vec<_> = members
             .map(|(id, member)| (id, &member.wishes, &member.standing))

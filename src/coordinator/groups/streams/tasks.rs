@@ -1,4 +1,4 @@
-//! A member's tasks, as the reconciliation of assignments sees them.
+//! The set operations on a member's tasks that reconciliation needs.
 
 use std::collections::BTreeSet;
 
@@ -6,16 +6,16 @@ use super::{Task, Tasks};
 use crate::groups::standing::Held;
 
 impl Tasks {
-    /// Role by role.
-    fn with(
+    /// Applies a set operation to the tasks of each role separately.
+    fn with/*>combine_by_role*/(
         &self,
         other: &Tasks,
-        both: impl Fn(&BTreeSet<Task>, &BTreeSet<Task>) -> BTreeSet<Task>,
+        operation: impl Fn(&BTreeSet<Task>, &BTreeSet<Task>) -> BTreeSet<Task>,
     ) -> Tasks {
         Tasks {
-            active: both(&self.active, &other.active),
-            standby: both(&self.standby, &other.standby),
-            warmup: both(&self.warmup, &other.warmup),
+            active: operation(&self.active, &other.active),
+            standby: operation(&self.standby, &other.standby),
+            warmup: operation(&self.warmup, &other.warmup),
         }
     }
 }
