@@ -8,12 +8,13 @@ use corelog_wire::native::v1::{
 use crate::error::check;
 use crate::{Client, Error};
 
-/// A topic to create. Without anything else said it has the broker's defaults.
+/// The settings of a topic to create. Each one that is not set takes the broker's default.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct NewTopic {
     partitions: Option<i32>,
     replicas: Option<i16>,
     configs: Vec<(String, String)>,
+    /// Whether the broker only validates the request.
     dry: bool,
 }
 
@@ -22,23 +23,26 @@ impl NewTopic {
         Self::default()
     }
 
+    /// Sets the number of partitions.
     pub fn partitions(mut self, count: i32) -> Self {
         self.partitions = Some(count);
         self
     }
 
+    /// Sets the replication factor.
     pub fn replicas(mut self, count: i16) -> Self {
         self.replicas = Some(count);
         self
     }
 
-    /// A setting by its name in Kafka, such as `retention.ms`, or corelog's own `durability`.
+    /// Adds a topic setting by its Kafka name, such as `retention.ms`, or corelog's own
+    /// `durability`.
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.push((name.into(), value.into()));
         self
     }
 
-    /// Only says what would come of it.
+    /// Makes it a dry run: the broker validates the request, and creates nothing.
     pub fn dry(mut self) -> Self {
         self.dry = true;
         self
@@ -49,8 +53,9 @@ impl Client {
     /// Creates a topic. It exists when this returns.
     ///
     /// # Errors
-    /// `Broker`: `TOPIC_ALREADY_EXISTS`, also where an earlier try of this call created it without
-    /// its answer coming through; or what is wrong with its name, counts or settings.
+    /// `Broker(TOPIC_ALREADY_EXISTS)` if the topic exists, even if an earlier attempt of this call
+    /// created it and the response was lost. Another `Broker` error for an invalid name, count or
+    /// setting.
     ///
     /// # Cancel safety
     /// A cancelled call may still create the topic. The client stays usable.
@@ -59,6 +64,7 @@ impl Client {
             name: name.clone(),
             value: value.clone(),
         });
+        // -1 selects the broker's default.
         let request = CreateTopicRequest {
             name: name.to_owned(),
             partitions: topic.partitions.unwrap_or(-1),
@@ -78,7 +84,7 @@ impl Client {
     /// Deletes a topic and all its records.
     ///
     /// # Errors
-    /// `Broker`: `UNKNOWN_TOPIC_OR_PARTITION`, or the broker's other refusal.
+    /// `Broker(UNKNOWN_TOPIC_OR_PARTITION)` if the topic doesn't exist, or another broker error.
     ///
     /// # Cancel safety
     /// A cancelled call may still delete the topic. The client stays usable.

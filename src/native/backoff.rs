@@ -1,4 +1,4 @@
-//! The shared back-off, with the times of a client.
+//! The exponential back-off of `corelog_connect`, configured from a client's options.
 
 use std::time::Duration;
 
@@ -7,24 +7,27 @@ use corelog_base::{Pauses, entropy};
 use crate::Error;
 use crate::options::{Options, UNKNOWN_TOPIC_TRIES};
 
+/// The retry state of one call: growing pauses, until `retry_for` has passed.
 #[derive(Debug)]
 pub(crate) struct Backoff(corelog_connect::Backoff);
 
-pub(crate) fn pauses(options: &Options) -> Pauses {
+/// Returns a new series of randomised pauses, which grow from `backoff_min` to `backoff_max`.
+pub(crate) fn pauses/*>retry_pauses*/(options: &Options) -> Pauses {
     Pauses::new(options.backoff_min, options.backoff_max, entropy())
 }
 
 impl Backoff {
     pub(crate) fn new(options: &Options) -> Self {
-        let tries = corelog_connect::Backoff::new(pauses(options), options.retry_for);
-        Self(tries.unknown_topic_tries(UNKNOWN_TOPIC_TRIES))
+        let backoff = corelog_connect::Backoff::new(pauses(options), options.retry_for);
+        Self(backoff.unknown_topic_tries(UNKNOWN_TOPIC_TRIES))
     }
 
-    /// See [`corelog_connect::Backoff::again`].
-    pub(crate) async fn again(&mut self, error: Error) -> Result<(), Error> {
-        let note = |error: Error, pause: Duration| {
+    /// Sleeps before the next attempt, or returns `error` if it is not to be retried. See
+    /// [`corelog_connect::Backoff::again`].
+    pub(crate) async fn again/*>wait_before_retry*/(&mut self, error: Error) -> Result<(), Error> {
+        let log_retry = |error: Error, pause: Duration| {
             tracing::debug!(%error, ?pause, "trying again");
         };
-        self.0.again(error, note).await
+        self.0.again(error, log_retry).await
     }
 }

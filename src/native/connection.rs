@@ -1,4 +1,4 @@
-//! A connection to one core, greeted.
+//! A connection to one core, after its login and its Hello exchange.
 
 use std::io;
 use std::pin::Pin;
@@ -21,20 +21,24 @@ use crate::options::Options;
 use crate::reply::Reply;
 use crate::socket::{Failure, Socket};
 
-/// Boxed, because connecting is rare, and its future would be most of every call's.
-type Opening<'a> = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send + 'a>>;
+/// The future that opens a connection. It is boxed, because connecting is rare and would otherwise
+/// make up most of every call's future.
+type Opening/*>ConnectFuture*/<'a> = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send + 'a>>;
 
-/// Clones share it; it ends with the last of them.
+/// An established connection to one core, with negotiated API versions. Clones share it, and it
+/// closes with the last clone.
 #[derive(Clone)]
 pub(crate) struct Connection {
     link: Arc<Link>,
     hello: Arc<Hello>,
     request_timeout: Duration,
+    /// Keeps the re-authentication task alive, if the SASL session expires.
     _renewal: Option<Arc<Renewal>>,
 }
 
 impl Connection {
-    /// `address` is `HOST:PORT`.
+    /// Connects to `address` (`HOST:PORT`), logs in, and exchanges Hello. Counts and logs the
+    /// outcome.
     pub(crate) async fn open(
         address: &str,
         options: &Options,
@@ -50,9 +54,9 @@ impl Connection {
         let opening: Opening<'_> = Box::pin(options.security.open(open, Error::mismatch));
         let opened = opening.await;
         match &opened {
-            Ok(open) => {
+            Ok(connection) => {
                 options.totals.add(Count::ConnectionsOpened, 1);
-                tracing::debug!(address, node = open.hello.node.0, "connected");
+                tracing::debug!(address, node = connection.hello.node.0, "connected");
             }
             Err(error) => {
                 options.totals.add(Count::ConnectionsFailed, 1);
@@ -62,22 +66,24 @@ impl Connection {
         opened
     }
 
+    /// Makes one attempt to connect, with exactly the security settings of `options`.
     async fn open_once(address: &str, options: &Options, runtime: &Handle) -> Result<Self, Error> {
         let socket = timeout(options.connect_timeout, connect(address, options, runtime)).await;
         let socket = socket
             .map_err(|_| ConnectError::of_socket(address, io::ErrorKind::TimedOut.into()))??;
         let link = Arc::new(Link::start(address, socket, options, runtime));
-        let begun = Self::begin(link, options, runtime).await;
-        begun.map_err(|error| error.or_refusal_by_tls(address))
+        let established = Self::begin(link, options, runtime).await;
+        established.map_err(|error| error.or_refusal_by_tls(address))
     }
 
-    async fn begin(link: Arc<Link>, options: &Options, runtime: &Handle) -> Result<Self, Error> {
+    /// Logs in if credentials are set, and exchanges Hello on a new link.
+    async fn begin/*>handshake*/(link: Arc<Link>, options: &Options, runtime: &Handle) -> Result<Self, Error> {
         let renewal = login::start(&link, options, runtime).await?;
         let reply = greet(&link, options).await?;
         let hello = Hello::of(&reply, link.address(), options).map_err(|error| {
             if error.mismatch().is_some() && options.security.login().is_none() {
-                let why = format!("connect to {}: the listener needs a login", link.address());
-                Error::mismatched(Mismatch::NeedsLogin, why)
+                let context = format!("connect to {}: the listener needs a login", link.address());
+                Error::mismatched(Mismatch::NeedsLogin, context)
             } else {
                 error
             }
@@ -99,69 +105,71 @@ impl Connection {
         self.link.address()
     }
 
-    /// For whoever may have to end the connection, and doesn't keep it open.
-    pub(crate) fn link(&self) -> Weak<Link> {
+    /// Returns a reference that can close the connection, but doesn't keep it open.
+    pub(crate) fn link/*>weak_link*/(&self) -> Weak<Link> {
         Arc::downgrade(&self.link)
     }
 
-    pub(crate) fn is_ended(&self) -> bool {
+    pub(crate) fn is_ended/*>is_closed*/(&self) -> bool {
         self.link.ended().is_some()
     }
 
-    /// Tells every waiting call. The socket closes with the last clone.
-    pub(crate) fn end(&self, error: Error) {
+    /// Fails all pending and future requests with `error`. The socket closes with the last clone.
+    pub(crate) fn end/*>close*/(&self, error: Error) {
         self.link.end(error);
     }
 
-    /// Asks, and waits for the answer. `encoded` gets the correlation id.
+    /// Sends a request, and waits for its response. `encode_request` receives the correlation id.
     pub(crate) async fn call(
         &self,
         api: Api,
-        encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
+        encode_request: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
     ) -> Result<Reply, Error> {
-        self.call_held(api, Duration::ZERO, encoded).await
+        self.call_held(api, Duration::ZERO, encode_request).await
     }
 
-    /// The same for a request that lets the broker hold its answer for so long.
-    pub(crate) async fn call_held(
+    /// Sends a request whose response the broker may delay by `hold_time`, and waits for it. The
+    /// request timeout is extended by that time.
+    pub(crate) async fn call_held/*>call_long_poll*/(
         &self,
         api: Api,
-        held: Duration,
-        encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
+        hold_time: Duration,
+        encode_request: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
     ) -> Result<Reply, Error> {
         let version = self.hello.version(api)?;
-        let time = self.request_timeout.saturating_add(held);
-        self.link.call(time, (api, version), encoded).await
+        let time_limit = self.request_timeout.saturating_add(hold_time);
+        self.link.call(time_limit, api, version, encode_request).await
     }
 
-    /// Asks; the answer, or why there is none, is handed over where it comes.
-    pub(crate) fn ask(
+    /// Sends a request without waiting. `on_response` is called once, with the response or an
+    /// error.
+    pub(crate) fn ask/*>send_request*/(
         &self,
-        encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
-        answer: Once,
+        encode_request: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
+        on_response: Once,
     ) {
         let correlation = self.link.correlation();
-        match encoded(correlation) {
-            Ok(parts) => self.link.ask(correlation, parts, answer),
-            Err(error) => answer(Err(error.into())),
+        match encode_request(correlation) {
+            Ok(parts) => self.link.ask(correlation, parts, on_response),
+            Err(error) => on_response(Err(error.into())),
         }
     }
 
-    /// Asks for a stream of answers, and says by which number it is known.
+    /// Sends a request that has a stream of responses, and returns the subscription id.
     pub(crate) fn subscribe(
         &self,
-        encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
-        answers: Many,
+        encode_request: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
+        on_frame: Many,
     ) -> Result<u64, Error> {
         self.hello.version(Api::Credit)?;
         let correlation = self.link.correlation();
-        let parts = encoded(correlation)?;
-        self.link.ask_many(correlation, parts, answers);
+        let parts = encode_request(correlation)?;
+        self.link.ask_many(correlation, parts, on_frame);
         Ok(correlation)
     }
 
-    /// Lets a subscription send so much more.
-    pub(crate) fn credit(&self, subscription: u64, bytes: u64) -> Result<(), Error> {
+    /// Allows the broker to send `bytes` more on a subscription.
+    pub(crate) fn credit/*>grant_credit*/(&self, subscription: u64, bytes: u64) -> Result<(), Error> {
         let request = CreditRequest {
             subscription,
             bytes,
@@ -171,7 +179,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends a subscription. What it still sends goes nowhere.
+    /// Ends a subscription. Frames that still arrive for it are dropped.
     pub(crate) fn unsubscribe(&self, subscription: u64) {
         self.link.forget(subscription);
         let request = UnsubscribeRequest { subscription };
@@ -181,7 +189,9 @@ impl Connection {
     }
 }
 
-async fn connect(
+/// Opens the TCP or TLS stream. If the TLS handshake fails, checks whether the listener is a
+/// plaintext one.
+async fn connect/*>connect_socket*/(
     address: &str,
     options: &Options,
     runtime: &Handle,
@@ -194,8 +204,8 @@ async fn connect(
     if let Some(refused) = ConnectError::of_tls(address, &error) {
         return Err(refused);
     }
-    // A plain listener closes the connection, and so does a broker that stops. A Hello tells them apart, and holds no
-    // credentials.
+    // A plaintext listener closes the connection during the handshake, and so does a broker that
+    // stops. A plaintext Hello distinguishes the two, and contains no credentials.
     if let Ok(plain) = Socket::connect(address, None).await
         && greet(&Link::start(address, plain, options, runtime), options)
             .await
@@ -206,9 +216,10 @@ async fn connect(
     Err(ConnectError::of_socket(address, error))
 }
 
-async fn greet(link: &Link, options: &Options) -> Result<Reply, Error> {
-    let greeting = hello::request(options);
-    let asked = |correlation| encode(correlation, 0, &greeting, Vec::new());
-    link.call(options.connect_timeout, (Api::Hello, 1), asked)
+/// Sends a Hello request, and waits for its response.
+async fn greet/*>send_hello*/(link: &Link, options: &Options) -> Result<Reply, Error> {
+    let request = hello::request(options);
+    let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
+    link.call(options.connect_timeout, Api::Hello, 1, encode_request)
         .await
 }

@@ -1,8 +1,9 @@
-//! Calls to the coordinator of a group or of a transactional id.
+//! Requests to the coordinator of a consumer group or of a transactional id.
 //!
-//! The coordinator is known for as long as the connection to it is open. The connection ends if it breaks, if the other
-//! nodes say that its node is down, or if an answer says that the coordinator has moved. Nodes push no changes of
-//! coordinators, so a caller whose connection or answer is overdue asks for the coordinator again while it waits.
+//! The coordinator's location is cached while the connection to it is open. The connection closes
+//! if it breaks, if the other nodes report its node as down, or if a response shows that the
+//! coordinator has moved. Nodes don't push coordinator changes, so a caller whose connection or
+//! response is overdue repeats FindCoordinator while it waits.
 
 use std::time::Duration;
 
@@ -21,29 +22,32 @@ use crate::reply::Reply;
 use crate::topics::Leader;
 use crate::{Client, Error, Kind};
 
-/// How often a waiting caller asks whether the coordinator has moved.
-const RECHECK: Duration = Duration::from_millis(250);
+/// How often a waiting caller checks whether the coordinator has moved.
+const RECHECK/*>RECHECK_INTERVAL*/: Duration = Duration::from_millis(250);
 
-/// Clones share one connection of their own, so that a heartbeat waits behind no records.
+/// Finds the coordinator of one group or transactional id, and sends requests to it. Clones share
+/// one dedicated connection, so that a heartbeat never queues behind records.
 #[derive(Clone)]
-pub(crate) struct Coordinator {
+pub(crate) struct Coordinator/*>CoordinatorClient*/ {
     client: Client,
-    wanted: FindCoordinatorRequest,
+    wanted/*>find_request*/: FindCoordinatorRequest,
+    /// The cached connection to the coordinator.
     slot: Slot<Found, Error>,
 }
 
+/// A connection to a coordinator, with the node and core that it goes to.
 #[derive(Clone)]
-struct Found {
+struct Found/*>CoordinatorConnection*/ {
     leader: Leader,
     connection: Connection,
 }
 
 impl Coordinator {
-    pub(crate) fn of_group(client: &Client, group: &str) -> Self {
+    pub(crate) fn of_group/*>for_group*/(client: &Client, group: &str) -> Self {
         Self::new(client, GROUP, group)
     }
 
-    pub(crate) fn of_transaction(client: &Client, id: &str) -> Self {
+    pub(crate) fn of_transaction/*>for_transaction*/(client: &Client, id: &str) -> Self {
         Self::new(client, TRANSACTION, id)
     }
 
@@ -56,35 +60,38 @@ impl Coordinator {
         }
     }
 
-    /// One try. `held` is how long the request lets the coordinator hold its answer.
+    /// Sends a request to the coordinator, and decodes the response. Makes one attempt. `hold_time`
+    /// is how long the request lets the coordinator delay its response.
     ///
-    /// Cancel-safe: the request may have its effect, and a late answer goes nowhere. A call that is neither polled nor
-    /// dropped may hold up the calls of clones.
+    /// Cancel safe: the request may take effect, and a late response is dropped. A call that is
+    /// neither polled nor dropped may block the calls of clones.
     ///
     /// # Errors
-    /// Those of `read` and of the connection. `Unsupported` names a node that is too old.
+    /// Those of `decode` and of the connection. `Unsupported` names a node that is too old.
     pub(crate) async fn call<T>(
         &self,
         request: &(impl Outbound + Sync),
-        held: Duration,
-        read: impl FnOnce(&Reply) -> Result<T, Error>,
+        hold_time: Duration,
+        decode: impl FnOnce(&Reply) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let is_usable = |found: &Found| !found.connection.is_ended();
+        let is_usable = |cached: &Found| !cached.connection.is_ended();
         let Found { leader, connection } = self.slot.get(is_usable, || self.connect()).await?;
         let (api, _) = request.outcome();
-        let asked = |correlation| request.frame(correlation, 0, Vec::new());
+        let encode_request = |correlation| request.frame(correlation, 0, Vec::new());
         let reply = tokio::select! {
             biased;
-            reply = connection.call_held(api, held, asked) => reply,
-            moved = self.until_moved(leader, held) => Err(moved),
+            reply = connection.call_held(api, hold_time, encode_request) => reply,
+            moved = self.until_moved(leader, hold_time) => Err(moved),
         };
-        let outcome = reply.and_then(|reply| read(&reply));
+        let outcome = reply.and_then(|reply| decode(&reply));
         if outcome.as_ref().is_err_and(may_be_elsewhere) {
+            // The next call then looks the coordinator up again.
             connection.end(self.left(leader));
         }
         outcome
     }
 
+    /// Finds the coordinator, and opens a connection to it.
     async fn connect(&self) -> Result<Found, Error> {
         let leader = self.find().await?;
         // Until an election has ended, the nodes may name a coordinator that hangs.
@@ -100,10 +107,11 @@ impl Coordinator {
         Ok(Found { leader, connection })
     }
 
+    /// Sends one FindCoordinator request, and returns the coordinator's node and core.
     async fn find(&self) -> Result<Leader, Error> {
-        let front = self.client.front_with(Api::FindCoordinator).await?;
-        let asked = |correlation| self.wanted.frame(correlation, 0, Vec::new());
-        let reply = front.call(Api::FindCoordinator, asked).await?;
+        let connection = self.client.front_with(Api::FindCoordinator).await?;
+        let encode_request = |correlation| self.wanted.frame(correlation, 0, Vec::new());
+        let reply = connection.call(Api::FindCoordinator, encode_request).await?;
         let response = reply.meta.read::<FindCoordinatorResponse>()?;
         check(response.error.to_native(), &response.message, || {
             format!("find the coordinator of {}", self.name())
@@ -114,25 +122,28 @@ impl Coordinator {
         })
     }
 
-    /// Ends once a node names another coordinator. A failed search says nothing against the present one.
-    async fn until_moved(&self, from: Leader, held: Duration) -> Error {
-        sleep(held.saturating_add(RECHECK)).await;
-        // Boxed, because a search is rare and its future is large.
-        while Box::pin(self.find()).await.unwrap_or(from) == from {
+    /// Polls FindCoordinator, starting after `hold_time`, until it names another core than
+    /// `current`. Returns the error for the waiting call. A failed lookup doesn't count as a move.
+    async fn until_moved/*>wait_until_moved*/(&self, current: Leader, hold_time: Duration) -> Error {
+        sleep(hold_time.saturating_add(RECHECK)).await;
+        // Boxed, because a lookup is rare and its future is large.
+        while Box::pin(self.find()).await.unwrap_or(current) == current {
             sleep(RECHECK).await;
         }
-        self.left(from)
+        self.left(current)
     }
 
-    /// For calls that wait: they were not refused, and may have had their effect.
-    fn left(&self, leader: Leader) -> Error {
+    /// Returns the error for calls that are pending when the coordinator moves. It is
+    /// `Disconnected`, because they were not rejected and may have taken effect.
+    fn left/*>moved_error*/(&self, leader: Leader) -> Error {
         let node = leader.node;
         let name = self.name();
         let context = format!("node {node} no longer serves as the coordinator of {name}");
         Error::new(Kind::Disconnected, context)
     }
 
-    fn name(&self) -> String {
+    /// Formats the group or the transactional id for messages.
+    fn name/*>describe_key*/(&self) -> String {
         match self.wanted.kind {
             GROUP => format!("group '{}'", self.wanted.key),
             _ => format!("transactional id '{}'", self.wanted.key),
@@ -140,8 +151,9 @@ impl Coordinator {
     }
 }
 
-/// A node that is too old is never asked, so it could not say that the coordinator has moved.
-fn may_be_elsewhere(error: &Error) -> bool {
+/// Returns whether the coordinator should be looked up again after this error. That includes
+/// `Unsupported`: a node that is too old gets no request, so it can't report a move.
+fn may_be_elsewhere/*>may_have_moved*/(error: &Error) -> bool {
     matches!(
         error.kind,
         Kind::Disconnected

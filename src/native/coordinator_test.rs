@@ -1,4 +1,4 @@
-//! Calls against three nodes in memory, whose heartbeats the test answers.
+//! Tests coordinator calls against three fake nodes. The test itself responds to heartbeats.
 
 use std::io::{self, Write};
 use std::sync::Mutex;
@@ -21,31 +21,36 @@ use crate::error::check;
 use crate::testing::{lock, soon};
 use crate::{Builder, Client, Error, ErrorCode, Kind, Properties, Security};
 
-/// No test waits so long.
+/// A timeout that never expires in real time during a test.
 const HOUR: Duration = Duration::from_secs(3600);
 const LIMITS: Limits = Limits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 0,
 };
 
+/// The behaviour of the fake nodes, and the requests that they have received.
 #[derive(Default)]
-struct State {
-    /// Of nodes 0 to 2.
+struct State/*>FakeClusterState*/ {
+    /// The ports of nodes 0 to 2.
     ports: Vec<u16>,
     coordinator: i32,
-    /// Nodes from before groups.
-    old: Vec<i32>,
+    /// The nodes that don't support consumer groups.
+    old/*>old_nodes*/: Vec<i32>,
+    /// The node that responds to nothing.
     hung: Option<i32>,
+    /// The node that Metadata reports as down.
     down: Option<i32>,
+    /// The number of FindCoordinator requests.
     finds: u32,
-    /// On connections with heartbeats.
+    /// The number of pings on connections that have carried a heartbeat.
     pings: u32,
     watches: Vec<Asked>,
     heartbeats: Vec<Asked>,
 }
 
+/// A request that a fake node has received, with the channel for its responses.
 #[derive(Clone)]
-struct Asked {
+struct Asked/*>PendingRequest*/ {
     node: i32,
     correlation: u64,
     out: mpsc::UnboundedSender<Vec<Bytes>>,
@@ -57,7 +62,8 @@ impl Asked {
         drop(self.out.send(frame.unwrap()));
     }
 
-    fn answer(&self, outcome: Result<i32, ErrorCode>) {
+    /// Responds to a heartbeat with a member epoch or an error.
+    fn answer/*>respond*/(&self, outcome: Result<i32, ErrorCode>) {
         let response = GroupHeartbeatResponse {
             error: outcome.err().map_or(0, |code| code.0),
             message: String::new(),
@@ -71,13 +77,14 @@ impl Asked {
 }
 
 impl State {
-    fn take(&mut self, asked: Asked, meta: &Meta) {
+    /// Responds to a request at once. Heartbeats are only recorded.
+    fn take/*>handle_request*/(&mut self, request: Asked, meta: &Meta) {
         let error = 0;
         let message = String::new();
         let header = meta.header();
         match (Api::from_number(header.api).unwrap(), header.version) {
-            _ if self.hung == Some(asked.node) => {}
-            (Api::Hello, 1) => asked.send(0, &self.hello(asked.node)),
+            _ if self.hung == Some(request.node) => {}
+            (Api::Hello, 1) => request.send(0, &self.hello(request.node)),
             (Api::Hello, _) => {
                 let response = v2::LoginResponse {
                     error,
@@ -86,26 +93,26 @@ impl State {
                     mechanisms: Vec::new(),
                     lifetime_ms: 0,
                 };
-                asked.send(0, &response);
+                request.send(0, &response);
             }
             (Api::Metadata, 1) => {
                 self.pings += u32::from(
                     self.heartbeats
                         .iter()
-                        .any(|held| held.out.same_channel(&asked.out)),
+                        .any(|pending| pending.out.same_channel(&request.out)),
                 );
                 let response = v1::MetadataResponse {
                     error,
                     message,
                     topics: Vec::new(),
                 };
-                asked.send(0, &response);
+                request.send(0, &response);
             }
             (Api::Metadata, _) if meta.read::<v2::MetadataRequest>().unwrap().watch => {
-                asked.send(FLAG_MORE, &self.metadata());
-                self.watches.push(asked);
+                request.send(FLAG_MORE, &self.metadata());
+                self.watches.push(request);
             }
-            (Api::Metadata, _) => asked.send(0, &self.metadata()),
+            (Api::Metadata, _) => request.send(0, &self.metadata()),
             (Api::FindCoordinator, _) => {
                 self.finds += 1;
                 let response = FindCoordinatorResponse {
@@ -114,9 +121,9 @@ impl State {
                     node: self.coordinator,
                     core: 0,
                 };
-                asked.send(0, &response);
+                request.send(0, &response);
             }
-            (Api::GroupHeartbeat, _) => self.heartbeats.push(asked),
+            (Api::GroupHeartbeat, _) => self.heartbeats.push(request),
             _ => {}
         }
     }
@@ -159,11 +166,12 @@ impl State {
     }
 }
 
+/// Three fake nodes on loopback ports.
 #[derive(Clone)]
-struct Nodes(watch::Sender<State>);
+struct Nodes/*>FakeCluster*/(watch::Sender<State>);
 
 impl Nodes {
-    /// Node 0 is the bootstrap address, and node 1 the coordinator.
+    /// Starts the nodes. Node 0 is the bootstrap address, and node 1 the coordinator.
     async fn start() -> Self {
         let nodes = Self(watch::Sender::new(State::default()));
         for node in 0..3 {
@@ -195,12 +203,12 @@ impl Nodes {
             let header = Header::parse(&frame, LIMITS).unwrap();
             frame.resize(header.frame_bytes(), 0);
             read.read_exact(&mut frame[HEADER_BYTES..]).await?;
-            let asked = Asked {
+            let request = Asked {
                 node,
                 correlation: header.correlation,
                 out: out.clone(),
             };
-            self.change(|state| state.take(asked, &Meta::of(header, &frame).unwrap()));
+            self.change(|state| state.take(request, &Meta::of(header, &frame).unwrap()));
         }
     }
 
@@ -208,16 +216,16 @@ impl Nodes {
         self.0.send_modify(change);
     }
 
-    async fn until(&self, is: impl FnMut(&State) -> bool) {
+    async fn until/*>wait_until*/(&self, condition: impl FnMut(&State) -> bool) {
         let mut changes = self.0.subscribe();
-        assert!(soon(changes.wait_for(is)).await.is_ok());
+        assert!(soon(changes.wait_for(condition)).await.is_ok());
     }
 
     fn address(&self, node: usize) -> String {
         format!("127.0.0.1:{}", self.0.borrow().ports[node])
     }
 
-    /// No time-out of this client passes.
+    /// Returns a client builder whose timeouts are all one hour.
     fn builder(&self) -> Builder {
         let builder = Client::builder().bootstrap(self.address(0));
         builder
@@ -226,7 +234,8 @@ impl Nodes {
             .keep_alive(HOUR)
     }
 
-    /// With a client that knows all nodes.
+    /// Connects a client, waits until it watches all nodes, and returns its coordinator client for
+    /// a group.
     async fn group(&self, builder: Builder) -> Coordinator {
         let watches = self.0.borrow().watches.len() + 3;
         let client = builder.connect().await.unwrap();
@@ -235,18 +244,18 @@ impl Nodes {
     }
 
     /// Sends a heartbeat, and waits until a node has it.
-    async fn arrived(&self, group: &Coordinator, held: Duration) -> (Call, Asked) {
-        let at = self.0.borrow().heartbeats.len();
-        let call = heartbeat(group, held);
-        self.until(|state| state.heartbeats.len() > at).await;
-        (call, self.0.borrow().heartbeats[at].clone())
+    async fn arrived/*>deliver_heartbeat*/(&self, group: &Coordinator, hold_time: Duration) -> (Call, Asked) {
+        let index = self.0.borrow().heartbeats.len();
+        let call = heartbeat(group, hold_time);
+        self.until(|state| state.heartbeats.len() > index).await;
+        (call, self.0.borrow().heartbeats[index].clone())
     }
 }
 
-/// Gives the epoch of the answer.
-type Call = JoinHandle<Result<i32, Error>>;
+/// A heartbeat in flight, which yields the member epoch of its response.
+type Call/*>HeartbeatTask*/ = JoinHandle<Result<i32, Error>>;
 
-fn heartbeat(group: &Coordinator, held: Duration) -> Call {
+fn heartbeat(group: &Coordinator, hold_time: Duration) -> Call {
     let request = GroupHeartbeatRequest {
         member: Member {
             group: "billing".into(),
@@ -259,11 +268,11 @@ fn heartbeat(group: &Coordinator, held: Duration) -> Call {
         pattern: String::new(),
         assignor: None,
         owned: Vec::new(),
-        hold: !held.is_zero(),
+        hold: !hold_time.is_zero(),
     };
     let group = group.clone();
     tokio::spawn(async move {
-        let call = group.call(&request, held, |reply| {
+        let call = group.call(&request, hold_time, |reply| {
             let response = reply.meta.read::<GroupHeartbeatResponse>()?;
             check(response.error.to_native(), "", String::new)?;
             Ok(response.epoch.to_native())
@@ -277,7 +286,7 @@ async fn outcome(call: Call) -> Result<i32, Kind> {
 }
 
 /// Moves the clock on, and lets the timers fire. The clock then runs by itself again, because the sockets are real.
-async fn skip(time: Duration) {
+async fn skip/*>advance_clock*/(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time + Duration::from_secs(1)).await;
     tokio::time::resume();
@@ -290,13 +299,13 @@ async fn answers_come_in_any_order_and_a_late_one_goes_nowhere() {
     let group = nodes.group(nodes.builder()).await;
     let (cancelled, first) = nodes.arrived(&group, HOUR).await;
     cancelled.abort();
-    let (held, second) = nodes.arrived(&group, HOUR).await;
+    let (long_poll, second) = nodes.arrived(&group, HOUR).await;
     let (quick, third) = nodes.arrived(&group, Duration::ZERO).await;
     first.answer(Err(ErrorCode::NOT_COORDINATOR));
     third.answer(Ok(3));
     assert_eq!(outcome(quick).await, Ok(3));
     second.answer(Ok(2));
-    assert_eq!(outcome(held).await, Ok(2));
+    assert_eq!(outcome(long_poll).await, Ok(2));
     assert!(first.out.same_channel(&third.out));
 }
 
@@ -304,40 +313,40 @@ async fn answers_come_in_any_order_and_a_late_one_goes_nowhere() {
 async fn a_held_answer_outlasts_the_time_outs_unless_the_node_is_silent() {
     let nodes = Nodes::start().await;
     let group = nodes.group(nodes.builder()).await;
-    let (held, _) = nodes.arrived(&group, 100 * HOUR).await;
+    let (long_poll, _) = nodes.arrived(&group, 100 * HOUR).await;
     skip(Duration::ZERO).await;
     for (pings, hung) in [(0, None), (1, None), (2, Some(1))] {
         nodes.until(|state| state.pings == pings).await;
-        // This answer comes behind the last ping's, so the client has both before the clock moves on.
-        let (call, asked) = nodes.arrived(&group, HOUR).await;
-        asked.answer(Ok(7));
+        // This response follows the last ping's, so the client has both before the clock advances.
+        let (call, request) = nodes.arrived(&group, HOUR).await;
+        request.answer(Ok(7));
         assert_eq!(outcome(call).await, Ok(7));
         nodes.change(|state| state.hung = hung);
-        // The first hour has had an answer. The second one is silent, and ends with a ping.
+        // The first hour had a response. The second one is silent, and ends with a ping.
         skip(HOUR).await;
         skip(HOUR).await;
     }
-    assert!(!held.is_finished());
+    assert!(!long_poll.is_finished());
     skip(HOUR).await;
-    assert_eq!(outcome(held).await, Err(Kind::TimedOut));
+    assert_eq!(outcome(long_poll).await, Err(Kind::TimedOut));
 }
 
 #[tokio::test]
 async fn only_a_refusal_that_means_a_move_leaves_the_node() {
     let nodes = Nodes::start().await;
     let group = nodes.group(nodes.builder()).await;
-    let (held, _) = nodes.arrived(&group, HOUR).await;
+    let (long_poll, _) = nodes.arrived(&group, HOUR).await;
     nodes.change(|state| state.coordinator = 2);
     for code in [
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode::NOT_COORDINATOR,
     ] {
-        let (call, asked) = nodes.arrived(&group, HOUR).await;
-        assert_eq!(asked.node, 1);
-        asked.answer(Err(code));
+        let (call, request) = nodes.arrived(&group, HOUR).await;
+        assert_eq!(request.node, 1);
+        request.answer(Err(code));
         assert_eq!(outcome(call).await, Err(Kind::Broker(code)));
     }
-    assert_eq!(outcome(held).await, Err(Kind::Disconnected));
+    assert_eq!(outcome(long_poll).await, Err(Kind::Disconnected));
     assert_eq!(nodes.arrived(&group, HOUR).await.1.node, 2);
 }
 
@@ -345,14 +354,14 @@ async fn only_a_refusal_that_means_a_move_leaves_the_node() {
 async fn a_node_that_hangs_is_left_without_a_time_out() {
     let nodes = Nodes::start().await;
     let group = nodes.group(nodes.builder()).await;
-    let (held, _) = nodes.arrived(&group, HOUR).await;
+    let (long_poll, _) = nodes.arrived(&group, HOUR).await;
     nodes.change(|state| {
         (state.hung, state.down, state.finds) = (Some(1), Some(1), 0);
         for watch in state.watches.iter().filter(|watch| watch.node != 1) {
             watch.send(FLAG_MORE, &state.metadata());
         }
     });
-    assert_eq!(outcome(held).await, Err(Kind::Disconnected));
+    assert_eq!(outcome(long_poll).await, Err(Kind::Disconnected));
 
     // The election ends while the client connects to the same node again.
     let connecting = heartbeat(&group, HOUR);
@@ -360,9 +369,9 @@ async fn a_node_that_hangs_is_left_without_a_time_out() {
     nodes.change(|state| state.coordinator = 2);
     assert_eq!(outcome(connecting).await, Err(Kind::Disconnected));
 
-    // Nobody says that this node is down.
-    let (overdue, asked) = nodes.arrived(&group, Duration::ZERO).await;
-    assert_eq!(asked.node, 2);
+    // No node reports this one as down.
+    let (overdue, request) = nodes.arrived(&group, Duration::ZERO).await;
+    assert_eq!(request.node, 2);
     nodes.change(|state| state.coordinator = 0);
     assert_eq!(outcome(overdue).await, Err(Kind::Disconnected));
     assert_eq!(nodes.arrived(&group, HOUR).await.1.node, 0);
@@ -373,7 +382,7 @@ async fn an_old_node_is_named_or_passed_over() {
     for (old, named) in [(vec![0, 1, 2], 0), (vec![0, 1], 1)] {
         let nodes = Nodes::start().await;
         nodes.change(|state| state.old = old);
-        // The client has not heard of the other nodes yet.
+        // The client doesn't have the list of nodes yet.
         let client = nodes.builder().connect().await.unwrap();
         let group = Coordinator::of_group(&client, "billing");
         let error = soon(heartbeat(&group, HOUR)).await.unwrap().unwrap_err();
@@ -391,10 +400,11 @@ async fn an_old_node_is_named_or_passed_over() {
     }
 }
 
-/// The events of all tests.
+/// The tracing output of all tests.
 static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
-struct Log;
+/// Appends tracing output to [`LOG`].
+struct Log/*>LogWriter*/;
 
 impl Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -418,8 +428,8 @@ async fn connections_are_counted_and_traced_without_secrets() {
     let builder = nodes.builder().security(security.unwrap());
     let other = nodes.group(builder.clone()).await.client;
     let group = nodes.group(builder).await;
-    let (call, asked) = nodes.arrived(&group, HOUR).await;
-    asked.answer(Err(ErrorCode::NOT_COORDINATOR));
+    let (call, request) = nodes.arrived(&group, HOUR).await;
+    request.answer(Err(ErrorCode::NOT_COORDINATOR));
     assert!(outcome(call).await.is_err());
     let counters = group.client.counters();
     assert_eq!(
@@ -448,8 +458,8 @@ async fn connections_are_counted_and_traced_without_secrets() {
         "could not connect",
         "trying again",
     ] {
-        let is_it = |line: &str| line.contains(event) && line.contains(&address);
-        assert!(log.lines().any(is_it), "{event}");
+        let is_match = |line: &str| line.contains(event) && line.contains(&address);
+        assert!(log.lines().any(is_match), "{event}");
     }
     assert!(!log.contains("hunter2"));
 }

@@ -1,18 +1,20 @@
-//! What a client has done since it connected.
+//! Counters of a client's activity since it connected.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One table gives the public fields, and the names by which the crate counts.
+/// Generates the public snapshot, the atomic totals and the enum of counters from one table.
 macro_rules! counters {
     ($($(#[$doc:meta])* $field:ident: $count:ident,)*) => {
         /// The totals of a client, of its clones, and of all their producers and consumers: see
-        /// [`crate::Client::counters`]. They only rise. They are read one by one, so two may differ by work under way.
+        /// [`crate::Client::counters`]. They only increase. They are read one by one, so two may
+        /// differ by work in progress.
         #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
         #[non_exhaustive]
         pub struct Counters {
             $($(#[$doc])* pub $field: u64,)*
         }
 
+        /// Selects one of a client's counters.
         #[derive(Clone, Copy, Debug)]
         pub(crate) enum Count {
             $($count,)*
@@ -68,8 +70,8 @@ counters! {
     bytes_received: BytesReceived,
     /// Connections that were opened, with their logins.
     connections_opened: ConnectionsOpened,
-    /// Tries to open a connection that have failed.
+    /// Attempts to open a connection that have failed.
     connections_failed: ConnectionsFailed,
-    /// Connections that broke, timed out, or were left because a node was down or a coordinator had moved.
+    /// Connections that broke, timed out, or were closed because a node was down or a coordinator had moved.
     connections_lost: ConnectionsLost,
 }

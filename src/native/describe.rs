@@ -1,4 +1,4 @@
-//! What holds for a topic.
+//! Describes a topic's effective settings.
 
 use corelog_base::ColdSort;
 use corelog_wire::kafka::ConfigSource;
@@ -8,27 +8,28 @@ use corelog_wire::native::v1::{DescribeTopicRequest, DescribeTopicResponse};
 use crate::error::check;
 use crate::{Client, Error};
 
-/// The settings of a topic, whether set for it or not.
+/// A topic's replication factor and effective settings, including defaults.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicDescription {
-    /// Copies of each partition; of the one that has the fewest, if they differ.
+    /// The number of replicas per partition. If partitions differ, it is the lowest.
     pub replicas: i16,
-    /// In the order of their names.
+    /// All settings, sorted by name.
     pub configs: Vec<TopicConfig>,
 }
 
-/// A setting as it holds for a topic.
+/// One effective setting of a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicConfig {
-    /// Its name in Kafka, such as `retention.ms`, or corelog's own, such as `durability`.
+    /// The setting's Kafka name, such as `retention.ms`, or corelog's own, such as `durability`.
     pub name: String,
-    /// None if it has none, or if it is secret.
+    /// The value. `None` if there is none, or if it is secret.
     pub value: Option<String>,
+    /// The origin of the value, such as the topic or a default.
     pub source: ConfigSource,
 }
 
 impl TopicDescription {
-    /// The value of a setting, if it has one.
+    /// Returns the value of a setting, if it has one.
     pub fn config(&self, name: &str) -> Option<&str> {
         let config = self.configs.iter().find(|config| config.name == name)?;
         config.value.as_deref()
@@ -36,11 +37,11 @@ impl TopicDescription {
 }
 
 impl Client {
-    /// What holds for a topic: its settings with where they come from, and how many copies it has.
+    /// Fetches a topic's replication factor, and its effective settings with their sources.
     ///
     /// # Errors
-    /// `Broker(UNKNOWN_TOPIC_OR_PARTITION)` if there is none; `Unsupported` by a broker that is too
-    /// old to be asked.
+    /// `Broker(UNKNOWN_TOPIC_OR_PARTITION)` if the topic doesn't exist. `Unsupported` if the broker
+    /// is too old for this request.
     ///
     /// # Cancel safety
     /// Cancel safe: the call only reads.

@@ -1,4 +1,4 @@
-//! The one error of this crate.
+//! The error type of this crate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,37 +6,40 @@ use std::sync::Arc;
 use corelog_connect::{ConnectError, Failure, Mismatch};
 use corelog_wire::kafka::ErrorCode;
 
-/// What callers branch on.
+/// The category of an [`Error`], on which callers can branch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// No connection could be made.
     Connect,
-    /// A connection ended before the answer came: the request may have had its effect.
+    /// The connection closed before the response arrived. The request may have taken effect.
     Disconnected,
-    /// No answer in time: the request may have had its effect.
+    /// No response arrived in time. The request may have taken effect.
     TimedOut,
-    /// The peer sent what is not the native protocol, or not what was asked for.
+    /// The peer sent bytes that are not the native protocol, or that don't match the request.
     Protocol,
-    /// The broker has no version of an API that is common with ours.
+    /// The broker and this client have no version of an API in common.
     Unsupported,
-    /// The broker refused, with the number that Kafka gives this reason.
+    /// The broker rejected the request, with this Kafka error code.
     Broker(ErrorCode),
     /// The broker does not have the batches that came before this one in its partition: another
     /// producer took this one's id, or acknowledged records were lost. The batch was not written.
     Sequence,
     /// Record bytes that cannot be read, or records that do not fit a batch.
     Record(corelog_record::Kind),
-    /// The caller asked for what cannot be.
+    /// An argument or a setting is invalid.
     Invalid,
     /// The producer, consumer or client was closed.
     Closed,
 }
 
-/// What went wrong, and where. Cheap to clone: a connection that ends tells everyone who waits.
+/// An error of the native client. It is cheap to clone, because a closing connection gives it to
+/// every pending request.
 #[derive(Clone, Debug)]
 pub struct Error {
     pub kind: Kind,
+    /// A description of what failed.
     pub context: String,
+    /// The conflict between the client's security settings and the listener, if that is the cause.
     mismatch: Option<Mismatch>,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
@@ -51,7 +54,8 @@ impl Error {
         }
     }
 
-    pub(crate) fn with(
+    /// Creates an error that wraps its underlying cause.
+    pub(crate) fn with/*>with_source*/(
         kind: Kind,
         context: impl Into<String>,
         source: impl std::error::Error + Send + Sync + 'static,
@@ -64,13 +68,14 @@ impl Error {
         }
     }
 
-    /// The client's security settings don't fit the listener.
-    pub(crate) fn mismatched(mismatch: Mismatch, context: impl Into<String>) -> Self {
+    /// Creates the error for security settings that don't fit the listener.
+    pub(crate) fn mismatched/*>security_mismatch*/(mismatch: Mismatch, context: impl Into<String>) -> Self {
         ConnectError::mismatched(mismatch, context.into()).into()
     }
 
-    /// The refusal of TLS behind this error of a connection's first request, or else the error itself.
-    pub(crate) fn or_refusal_by_tls(self, address: &str) -> Self {
+    /// Returns the TLS rejection that caused this failure of a connection's first request, if there
+    /// is one, and otherwise the error itself.
+    pub(crate) fn or_refusal_by_tls/*>or_tls_rejection*/(self, address: &str) -> Self {
         let io = self
             .source
             .as_deref()
@@ -79,15 +84,15 @@ impl Error {
         refusal.map_or(self, Self::from)
     }
 
-    /// How the client's security settings don't fit the listener, if that is the cause. [`Mismatch::remedy`] says what
-    /// to do. Such an error is never retriable.
+    /// Returns how the client's security settings conflict with the listener, if that is the cause.
+    /// [`Mismatch::remedy`] describes the fix. Such an error is never retriable.
     pub fn mismatch(&self) -> Option<Mismatch> {
         let is_refused = self.kind == Kind::Broker(ErrorCode::SASL_AUTHENTICATION_FAILED);
         self.mismatch
             .or(is_refused.then_some(Mismatch::Credentials))
     }
 
-    /// Whether the same call may succeed later, without anything else being changed.
+    /// Returns whether the same call may succeed later, with nothing else changed.
     pub fn is_retriable(&self) -> bool {
         match self.kind {
             // The same records could be committed twice.
@@ -103,7 +108,7 @@ impl Error {
         }
     }
 
-    /// The number that the broker gave, if it was the broker that refused.
+    /// Returns Kafka's error code, if the broker rejected the request.
     pub fn code(&self) -> Option<i16> {
         match self.kind {
             Kind::Broker(code) => Some(code.0),
@@ -111,7 +116,8 @@ impl Error {
         }
     }
 
-    /// For a subscription: the broker counts those that were ended a moment ago, too.
+    /// Returns whether a subscription exceeded the connection's limit. The broker also counts
+    /// subscriptions that were cancelled a moment ago.
     pub(crate) fn is_too_many_subscriptions(&self) -> bool {
         self.kind == Kind::Broker(ErrorCode::POLICY_VIOLATION)
     }
@@ -121,8 +127,9 @@ impl Error {
     }
 }
 
-/// `Ok` for code 0, else a refusal, with the message that the broker may have sent along.
-pub(crate) fn check(
+/// Converts a response's error code to a result. The error has `context`, and the broker's
+/// `message` if it sent one.
+pub(crate) fn check/*>check_code*/(
     code: i16,
     message: &str,
     context: impl FnOnce() -> String,
@@ -138,8 +145,9 @@ pub(crate) fn check(
     Err(Error::new(Kind::Broker(code), context))
 }
 
-pub(crate) fn closed() -> Error {
-    Error::new(Kind::Closed, "it was closed")
+/// Returns the error for an operation whose task, producer or client has shut down.
+pub(crate) fn closed/*>closed_error*/() -> Error {
+    Error::new(Kind::Closed, "the client, producer or consumer was closed")
 }
 
 impl fmt::Display for Error {
@@ -186,7 +194,7 @@ impl From<ConnectError> for Error {
 
 impl From<corelog_wire::Error> for Error {
     fn from(error: corelog_wire::Error) -> Self {
-        Self::with(Kind::Protocol, "read what the broker sent", error)
+        Self::with(Kind::Protocol, "decode the broker's response", error)
     }
 }
 

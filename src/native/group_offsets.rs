@@ -1,4 +1,4 @@
-//! A group member's positions, on their way to a commit.
+//! A snapshot of a group member's positions, to be committed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,16 +16,17 @@ use crate::{Error, Kind, TopicPartition};
 pub struct GroupOffsets {
     shared: Arc<Shared>,
     parts: Vec<Part>,
-    /// Why they can't be committed at all.
+    /// The error that prevents any commit of these offsets.
     refusal: Option<Error>,
 }
 
-/// The position in one partition.
+/// The position to commit for one partition.
 #[derive(Clone)]
-pub(crate) struct Part {
-    pub ticket: Ticket,
+pub(crate) struct Part/*>PartitionCommit*/ {
+    pub ticket/*>token*/: Ticket,
     pub progress: Progress,
-    /// Whether the commit fails if the partition has gone. Otherwise the partition is left out.
+    /// Whether the commit fails if the member no longer owns the partition. Otherwise the partition
+    /// is left out.
     pub is_required: bool,
 }
 
@@ -52,16 +53,18 @@ impl GroupOffsets {
         &self.shared.group
     }
 
-    /// Nothing is to be committed, and nothing was lost.
+    /// Returns whether there is nothing to commit, and no error to report.
     pub(crate) fn is_empty(&self) -> bool {
         self.request().is_ok_and(|request| request.parts.is_empty())
     }
 
-    /// With the member's present epoch, which moves in the background.
+    /// Builds the OffsetCommit request with the member's current epoch, which changes in the
+    /// background.
     ///
     /// # Errors
-    /// The member has given up a partition since it handed out its records. That doesn't pass.
-    pub(crate) fn request(&self) -> Result<OffsetCommitRequest, Error> {
+    /// If the member has given up a partition since it delivered its records. The error is not
+    /// retriable.
+    pub(crate) fn request/*>build_request*/(&self) -> Result<OffsetCommitRequest, Error> {
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
         }
@@ -83,8 +86,8 @@ impl GroupOffsets {
         })
     }
 
-    /// The group has these offsets now.
-    pub(crate) fn note_committed(&self) {
+    /// Records in the membership that these offsets were committed.
+    pub(crate) fn note_committed/*>mark_committed*/(&self) {
         self.shared.change(|membership| {
             for part in &self.parts {
                 if let Some(claim) = membership.claim(&part.ticket) {
@@ -97,17 +100,18 @@ impl GroupOffsets {
 
 impl fmt::Debug for GroupOffsets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let each = self
+        let positions = self
             .parts
             .iter()
             .map(|part| (&part.ticket.at, part.progress.position));
-        f.debug_map().entries(each).finish()
+        f.debug_map().entries(positions).finish()
     }
 }
 
-pub(crate) fn given_up(at: &TopicPartition) -> Error {
+/// Returns the error for a commit of a partition that was revoked, lost or rewound.
+pub(crate) fn given_up/*>partition_lost_error*/(partition: &TopicPartition) -> Error {
     let context = format!(
-        "partition {at} was revoked, lost or rewound, so its uncommitted records are read again \
+        "partition {partition} was revoked, lost or rewound, so its uncommitted records are read again \
          (in a transaction: abort it, and call `rewind`)"
     );
     Error::new(Kind::Broker(ErrorCode::FENCED_MEMBER_EPOCH), context)

@@ -1,4 +1,4 @@
-//! What a broker says of itself when a connection begins.
+//! The Hello exchange, in which a broker identifies itself and API versions are negotiated.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,26 @@ use crate::options::Options;
 use crate::reply::Reply;
 use crate::{Error, Kind};
 
+/// A broker's identity, addresses and negotiated API versions, from its Hello response.
 #[derive(Debug)]
-pub(crate) struct Hello {
+pub(crate) struct Hello/*>BrokerInfo*/ {
     pub node: NodeId,
-    pub cluster: [u8; 16],
-    /// Empty where the broker does not know it: then the host that was connected to.
+    pub cluster/*>cluster_id*/: [u8; 16],
+    /// The advertised host. If it is empty, the host that was connected to applies.
     pub host: String,
-    /// One a core.
+    /// The port of each core.
     pub ports: Vec<u16>,
+    /// The largest payload that the broker accepts in one frame.
     pub payload_bytes_max: u32,
+    /// The negotiated version for each API number.
     versions: BTreeMap<u16, u16>,
-    /// Where the connection goes.
+    /// The address that was connected to, for error messages.
     address: String,
 }
 
-/// What this client speaks: of all that this build has types of, what it makes use of.
-pub(crate) fn spoken(api: Api) -> ApiRange {
+/// Returns the versions of `api` that this client uses, which may be fewer than `corelog_wire`
+/// defines.
+pub(crate) fn spoken/*>supported_versions*/(api: Api) -> ApiRange {
     let max = match api {
         Api::Produce => 3,
         Api::Metadata | Api::Subscribe | Api::ListOffsets => 2,
@@ -35,7 +39,8 @@ pub(crate) fn spoken(api: Api) -> ApiRange {
     ApiRange { max, ..api.range() }
 }
 
-pub(crate) fn request(options: &Options) -> HelloRequest {
+/// Builds a Hello request with the client's name and supported versions.
+pub(crate) fn request/*>build_request*/(options: &Options) -> HelloRequest {
     let ranges = options.ranges.iter().map(|range| Range {
         api: range.api,
         min: range.min,
@@ -49,20 +54,21 @@ pub(crate) fn request(options: &Options) -> HelloRequest {
 }
 
 impl Hello {
-    pub(crate) fn of(reply: &Reply, address: &str, options: &Options) -> Result<Self, Error> {
+    /// Decodes a Hello response, and picks the highest common version of each API.
+    pub(crate) fn of/*>decode*/(reply: &Reply, address: &str, options: &Options) -> Result<Self, Error> {
         let response = reply.meta.read::<HelloResponse>()?;
         check(response.error.to_native(), &response.message, || {
             "greet the broker".to_owned()
         })?;
-        let theirs = response.ranges.iter().map(|range| ApiRange {
+        let broker_ranges = response.ranges.iter().map(|range| ApiRange {
             api: range.api.to_native(),
             min: range.min.to_native(),
             max: range.max.to_native(),
         });
-        let theirs: BTreeMap<u16, ApiRange> = theirs.map(|range| (range.api, range)).collect();
-        let versions = options.ranges.iter().filter_map(|ours| {
-            let version = common(*ours, *theirs.get(&ours.api)?)?;
-            Some((ours.api, version))
+        let broker_ranges: BTreeMap<u16, ApiRange> = broker_ranges.map(|range| (range.api, range)).collect();
+        let versions = options.ranges.iter().filter_map(|client_range| {
+            let version = common(*client_range, *broker_ranges.get(&client_range.api)?)?;
+            Some((client_range.api, version))
         });
         Ok(Self {
             node: NodeId(response.node.to_native()),
@@ -75,12 +81,13 @@ impl Hello {
         })
     }
 
-    /// The version that both sides speak, and that this build has types of.
+    /// Returns the negotiated version of `api`, or `Unsupported` if there is none that this client
+    /// implements.
     pub(crate) fn version(&self, api: Api) -> Result<u16, Error> {
         let version = self.versions.get(&api.number()).copied();
-        let ours = spoken(api);
+        let client_range = spoken(api);
         version
-            .filter(|version| (ours.min..=ours.max).contains(version))
+            .filter(|version| (client_range.min..=client_range.max).contains(version))
             .ok_or_else(|| match api {
                 Api::FindCoordinator => self.lacks("consumer groups and transactions"),
                 Api::GroupHeartbeat | Api::OffsetCommit | Api::OffsetFetch => {
@@ -93,12 +100,12 @@ impl Hello {
             })
     }
 
-    /// The error for a node that is too old for something.
-    pub(crate) fn lacks(&self, what: &str) -> Error {
+    /// Returns the error for a node that is too old to support `feature`.
+    pub(crate) fn lacks/*>unsupported_error*/(&self, feature: &str) -> Error {
         let node = self.node;
         let address = &self.address;
         let context = format!(
-            "node {node} at {address} lacks {what} in the native protocol: upgrade corelog on that node"
+            "node {node} at {address} lacks {feature} in the native protocol: upgrade corelog on that node"
         );
         Error::new(Kind::Unsupported, context)
     }

@@ -6,9 +6,9 @@
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!
-//! The client asks any node where the partitions are, and then connects straight to the node and core that lead one. It
-//! runs on the caller's tokio runtime and owns sockets and buffers, all of them bounded. It never writes a file.
-//! Building it takes Unix and a C compiler.
+//! The client gets the partitions' leaders from any node, and then connects directly to the leading
+//! node and core. It runs on the caller's tokio runtime and owns sockets and buffers, all of them
+//! bounded. It never writes a file. Building it takes Unix and a C compiler.
 //!
 //! ```no_run
 //! use corelog_native::{Client, Position, Record};
@@ -17,7 +17,7 @@
 //! let client = Client::builder().bootstrap("127.0.0.1:9192").connect().await?;
 //!
 //! let producer = client.producer("orders").build().await?;
-//! let ack = producer.send(Record::new("book").key("ann")).await?; // waits for room only
+//! let ack = producer.send(Record::new("book").key("ann")).await?; // waits only for buffer space
 //! let written = ack.await?; // waits until it is flushed
 //! println!("{}/{}", written.partition, written.offset);
 //!
@@ -25,7 +25,7 @@
 //! let mut consumer = group.start(Position::Earliest).build().await?;
 //! let message = consumer.next().await?;
 //! println!("{}: {:?}", message.topic(), message.value);
-//! consumer.commit().await?; // the group's next member starts behind this record
+//! consumer.commit().await?; // the group's next member starts after this record
 //! consumer.close().await?;
 //! # Ok(())
 //! # }
@@ -34,7 +34,7 @@
 //! | to | start with | which builds |
 //! |---|---|---|
 //! | write to one topic or many | [`Client::producer`] | [`Producer`] |
-//! | write, and commit offsets, exactly once | [`ProducerBuilder::transactional`] | [`TransactionalProducer`] |
+//! | write in transactions | [`ProducerBuilder::transactional`] | [`TransactionalProducer`] |
 //! | share topics in a group, and resume after a restart | [`Client::group`] | [`GroupConsumer`] |
 //! | read one topic without a group | [`Client::consumer`] | [`Consumer`] |
 //! | read many topics without a group | [`Client::multi_consumer`] | [`MultiConsumer`] |
@@ -43,23 +43,26 @@
 //!
 //! # Behaviour
 //!
-//! - **Keys** go to the partitions that Kafka's Java client chooses. librdkafka chooses others: if you come from
-//!   rust-rdkafka, set [`Partitioner::librdkafka`].
-//! - **Order and no duplicates**: a [`Producer`] numbers its batches; after a broken connection or a
-//!   change of leader it sends what has no acknowledgement again, in order, under the same
-//!   numbers, and the broker tells what it has. Each partition's records are in the order of
+//! - **Keys** go to the partitions that Kafka's Java client chooses. librdkafka chooses others: if
+//!   you come from rust-rdkafka, set [`Partitioner::librdkafka`].
+//! - **Order and no duplicates**: a [`Producer`] gives its batches sequence numbers. After a broken
+//!   connection or a change of leader, it resends the unacknowledged batches in order, with the
+//!   same numbers, and the broker detects duplicates. Each partition's records are in the order of
 //!   [`Producer::send`].
-//! - **Clusters**: one bootstrap address is enough. Nodes push each change of leader, and producers and
-//!   consumers go there at once. A [`Consumer`] goes on at the next offset, so it skips and repeats nothing.
-//! - **No linger**: a record leaves at once if nothing is under way; what is sent while batches are
-//!   under way makes the next batch.
-//! - **Back-pressure**: [`Producer::send`] waits while [`ProducerBuilder::buffer_bytes`] are not
-//!   acknowledged yet; a [`Consumer`] holds [`ConsumerBuilder::buffer_bytes`] at most, and the
-//!   broker sends no more than there is room for.
+//! - **Clusters**: one bootstrap address is enough. Nodes push each change of leader, and producers
+//!   and consumers switch at once. A [`Consumer`] continues at the next offset, so it skips and
+//!   repeats nothing.
+//! - **No linger**: a record is sent at once if nothing is in flight. Records that arrive while
+//!   batches are in flight form the next batch.
+//! - **Back-pressure**: [`Producer::send`] waits while [`ProducerBuilder::buffer_bytes`] are
+//!   unacknowledged. A [`Consumer`] holds at most [`ConsumerBuilder::buffer_bytes`], and the broker
+//!   sends no more than fits.
 //! - **Security**: [`Builder::security`] adds TLS and a login, from Kafka's `client.properties`.
-//! - **Errors** say whether they may pass ([`Error::is_retriable`]); calls try again by themselves
-//!   until their time is up. A node that is too old for a call is named at once, with [`Kind::Unsupported`].
-//! - **Cancel safety**: each async call says what happens if it is dropped, as by `select!` or a time-out.
+//! - **Errors** are retriable or not ([`Error::is_retriable`]). Calls retry by themselves until
+//!   their time is up. A node that is too old for a call is reported at once, with
+//!   [`Kind::Unsupported`].
+//! - **Cancel safety**: each async method documents what happens if its future is dropped, as by
+//!   `select!` or a timeout.
 //!
 //! # Monitoring
 //!

@@ -1,10 +1,12 @@
-//! The two halves of one socket: frames go out as they are posted, answers go to who waits for them.
+//! Multiplexes requests over one socket, and routes each response to its caller by correlation id.
 //!
-//! A frame is written by whoever posts it, as far as the kernel takes it; what is left, a task
-//! writes. With TLS that task writes all. Another task reads and hands each answer over on the spot. Whatever ends the link,
-//! everyone who waits is told once.
+//! The sender of a frame writes it directly, as far as the kernel accepts it, and a writer task
+//! writes the rest. With TLS, that task writes everything. A reader task calls each response's
+//! callback directly. When the link closes, for any reason, each pending request gets the error
+//! once.
 //!
-//! Answers may come in any order. While the broker holds one, it still answers pings, so that is no silence.
+//! Responses may arrive in any order. A broker that delays a response still responds to pings, so a
+//! long poll doesn't count as silence.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice};
@@ -29,49 +31,61 @@ use crate::socket::{Socket, WriteHalf};
 use crate::spare_buffers::SpareBuffers;
 use crate::{Error, Kind};
 
-/// How much room is made for a frame at a time: its claimed length is not believed.
-const READ_STEP_BYTES: usize = 1 << 20;
-/// With TLS, so much is written between two signs of life.
+/// The least by which the receive buffer grows.
+const READ_STEP_BYTES_MIN: usize = 4096;
+/// The most by which the receive buffer grows at a time, because a frame's declared length is not
+/// trusted.
+const READ_STEP_BYTES/*>READ_STEP_BYTES_MAX*/: usize = 1 << 20;
+/// The size of one write with TLS. Each completed write counts as a sign of life.
 const WRITE_STEP_BYTES: usize = 64 << 10;
-/// A socket takes a ping even if its peer hangs, so so few bytes are no sign of life.
+/// The size below which a write is no sign of life, because a socket accepts a ping even if its
+/// peer hangs.
 const PING_BYTES_MAX: usize = 256;
-/// Parts of frames that go to the kernel at once.
-const GATHER_MAX: usize = 64;
+/// The maximum number of buffers in one vectored write.
+const GATHER_MAX/*>WRITE_SLICES_MAX*/: usize = 64;
 
-/// Takes the one answer of a request.
-pub(crate) type Once = Box<dyn FnOnce(Result<Reply, Error>) + Send>;
-/// Takes every answer of a request that has many.
-pub(crate) type Many = Arc<dyn Fn(Result<Reply, Error>) + Send + Sync>;
+/// Receives the only response to a request, or the error.
+pub(crate) type Once/*>ResponseCallback*/ = Box<dyn FnOnce(Result<Reply, Error>) + Send>;
+/// Receives each frame of a subscription, or the error.
+pub(crate) type Many/*>StreamCallback*/ = Arc<dyn Fn(Result<Reply, Error>) + Send + Sync>;
 
+/// The callback of a pending request.
 enum Waiter {
-    Once(Once),
-    Many(Many),
+    Once/*>Single*/(Once),
+    Many/*>Stream*/(Many),
 }
 
+/// The requests of a link that await responses.
 #[derive(Default)]
-struct Waiting {
+struct Waiting/*>PendingRequests*/ {
     by_correlation: HashMap<u64, Waiter>,
-    ended: Option<Error>,
+    /// The error that closed the link. Once it is set, new requests fail at once.
+    ended/*>close_reason*/: Option<Error>,
 }
 
-/// What the tasks and the callers share.
-struct Core {
+/// The state that a link's reader task, writer task and callers share.
+struct Core/*>LinkState*/ {
     address: String,
-    waiting: Mutex<Waiting>,
-    correlation: AtomicU64,
-    /// Frames that have come, and room that the broker has made for what was waiting to be written.
+    waiting/*>pending*/: Mutex<Waiting>,
+    correlation/*>next_correlation*/: AtomicU64,
+    /// Counts evidence that the broker is alive: received frames, and progress of queued writes.
     signs_of_life: AtomicU64,
-    /// Until then the broker would take a ping for a request without a login. The calls have their own deadlines.
-    is_greeted: AtomicBool,
+    /// Whether the login and the Hello are done. Before that, the broker would treat a ping as an
+    /// unauthenticated request, so only the calls' own deadlines apply.
+    is_greeted/*>is_established*/: AtomicBool,
     write: WriteHalf,
-    queue: Mutex<VecDeque<Bytes>>,
-    /// Something is left in the queue.
-    left: Notify,
+    /// The parts of frames that are not written yet, in order.
+    queue/*>write_queue*/: Mutex<VecDeque<Bytes>>,
+    /// Wakes the writer task when bytes remain in the queue.
+    left/*>wake_writer*/: Notify,
     totals: Arc<Totals>,
 }
 
+/// One socket with its reader and writer tasks, which matches responses to requests. Dropping it
+/// fails all pending requests.
 pub(crate) struct Link {
-    core: Arc<Core>,
+    core/*>state*/: Arc<Core>,
+    /// The writer task and the reader task.
     tasks: [AbortHandle; 2],
 }
 
@@ -88,19 +102,20 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn ended_by(address: &str) -> Error {
+fn ended_by/*>disconnected_error*/(address: &str) -> Error {
     let context = format!("the connection to {address} ended");
     Error::new(Kind::Disconnected, context)
 }
 
 impl Link {
+    /// Takes over a connected socket, and spawns its writer and reader tasks.
     pub(crate) fn start(
         address: &str,
         Socket { read, write }: Socket,
         options: &Options,
         runtime: &Handle,
     ) -> Self {
-        let core = Arc::new(Core {
+        let state = Arc::new(Core {
             address: address.to_owned(),
             waiting: Mutex::default(),
             correlation: AtomicU64::new(1),
@@ -112,7 +127,7 @@ impl Link {
             totals: Arc::clone(&options.totals),
         });
         let reader = Reader {
-            core: Arc::clone(&core),
+            core: Arc::clone(&state),
             socket: read,
             buffer: BytesMut::new(),
             spares: SpareBuffers::default(),
@@ -121,19 +136,19 @@ impl Link {
                 payload_bytes_max: options.payload_bytes_max,
             },
         };
-        let writing = Arc::clone(&core);
-        let reading = Arc::clone(&core);
+        let writer_state = Arc::clone(&state);
+        let reader_state = Arc::clone(&state);
         let keep_alive = options.keep_alive;
         let writer = runtime.spawn(async move {
-            let ended = writing.tend(keep_alive).await;
-            writing.end(ended);
+            let error = writer_state.tend(keep_alive).await;
+            writer_state.end(error);
         });
         let reader = runtime.spawn(async move {
-            let ended = reader.run().await;
-            reading.end(ended);
+            let error = reader.run().await;
+            reader_state.end(error);
         });
         Self {
-            core,
+            core: state,
             tasks: [writer.abort_handle(), reader.abort_handle()],
         }
     }
@@ -142,47 +157,54 @@ impl Link {
         &self.core.address
     }
 
-    pub(crate) fn ended(&self) -> Option<Error> {
+    /// Returns the error that closed the link, or `None` while it is open.
+    pub(crate) fn ended/*>close_reason*/(&self) -> Option<Error> {
         lock(&self.core.waiting).ended.clone()
     }
 
-    pub(crate) fn end(&self, error: Error) {
+    /// Fails all pending and future requests with `error`.
+    pub(crate) fn end/*>close*/(&self, error: Error) {
         self.core.end(error);
     }
 
-    /// The login and the Hello are done, so a silent broker may be pinged from now on.
-    pub(crate) fn note_greeted(&self) {
+    /// Records that the login and the Hello are done, so that a silent broker may be pinged from
+    /// now on.
+    pub(crate) fn note_greeted/*>mark_established*/(&self) {
         self.core.is_greeted.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn correlation(&self) -> u64 {
+    /// Allocates a correlation id.
+    pub(crate) fn correlation/*>next_correlation*/(&self) -> u64 {
         self.core.correlation.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Posts a request. `answer` is called once, whatever happens, maybe before this returns.
-    pub(crate) fn ask(&self, correlation: u64, parts: Vec<Bytes>, answer: Once) {
-        self.core.ask(correlation, parts, Waiter::Once(answer));
+    /// Sends a request. `on_response` is always called exactly once, possibly before this returns.
+    pub(crate) fn ask/*>send_request*/(&self, correlation: u64, parts: Vec<Bytes>, on_response: Once) {
+        self.core.ask(correlation, parts, Waiter::Once(on_response));
     }
 
-    /// A call that times out ends the link, because later answers may wait behind its own.
+    /// Sends a request, waits for its response, and checks the response's API and version.
     ///
-    /// A cancelled call leaves its waiter until the answer comes. So silence is noticed even if every call is cancelled.
+    /// A timeout closes the link, because later responses may be queued behind the missing one. A
+    /// cancelled call stays pending until its response arrives, so silence is detected even if
+    /// every call is cancelled.
     pub(crate) async fn call(
         &self,
-        time: Duration,
-        (api, version): (Api, u16),
-        encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
+        time_limit: Duration,
+        api: Api,
+        version: u16,
+        encode_request: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
     ) -> Result<Reply, Error> {
         let correlation = self.correlation();
-        let parts = encoded(correlation)?;
-        let (to, from) = oneshot::channel();
-        let answer = Box::new(move |answer| drop(to.send(answer)));
-        self.ask(correlation, parts, answer);
-        match timeout(time, from).await {
-            Ok(Ok(answer)) => {
-                let answer = answer?;
-                answer.expect(api, version)?;
-                Ok(answer)
+        let parts = encode_request(correlation)?;
+        let (sender, receiver) = oneshot::channel();
+        let on_response = Box::new(move |response| drop(sender.send(response)));
+        self.ask(correlation, parts, on_response);
+        match timeout(time_limit, receiver).await {
+            Ok(Ok(response)) => {
+                let reply = response?;
+                reply.expect(api, version)?;
+                Ok(reply)
             }
             Ok(Err(_)) => Err(crate::error::closed()),
             Err(_) => {
@@ -194,91 +216,100 @@ impl Link {
         }
     }
 
-    /// Posts a request with many answers; the last one has no [`Reply::has_more`], or is an error.
-    pub(crate) fn ask_many(&self, correlation: u64, parts: Vec<Bytes>, answers: Many) {
-        self.core.ask(correlation, parts, Waiter::Many(answers));
+    /// Sends a request that has many responses. The last one lacks [`Reply::has_more`], or is an
+    /// error.
+    pub(crate) fn ask_many/*>send_stream_request*/(&self, correlation: u64, parts: Vec<Bytes>, on_frame: Many) {
+        self.core.ask(correlation, parts, Waiter::Many(on_frame));
     }
 
-    /// Posts what has no answer.
-    pub(crate) fn tell(&self, parts: Vec<Bytes>) {
+    /// Sends a request that has no response.
+    pub(crate) fn tell/*>send_one_way*/(&self, parts: Vec<Bytes>) {
         self.core.post(parts);
     }
 
-    /// No answer to this request is wanted any more.
-    pub(crate) fn forget(&self, correlation: u64) {
+    /// Drops a request's callback, so that further responses to it are ignored.
+    pub(crate) fn forget/*>remove_waiter*/(&self, correlation: u64) {
         lock(&self.core.waiting).by_correlation.remove(&correlation);
     }
 }
 
 impl Core {
-    fn ask(&self, correlation: u64, parts: Vec<Bytes>, waiter: Waiter) {
-        let mut waiting = lock(&self.waiting);
-        if let Some(error) = waiting.ended.clone() {
-            drop(waiting);
+    /// Registers the callback, and writes the request. On a closed link, calls the callback with
+    /// the error instead.
+    fn ask/*>send_request*/(&self, correlation: u64, parts: Vec<Bytes>, waiter: Waiter) {
+        let mut pending = lock(&self.waiting);
+        if let Some(error) = pending.ended.clone() {
+            drop(pending);
             return waiter.tell(Err(error));
         }
-        // Who waits is known before the answer can come.
-        waiting.by_correlation.insert(correlation, waiter);
-        drop(waiting);
+        // Register before writing, because the response may arrive at once.
+        pending.by_correlation.insert(correlation, waiter);
+        drop(pending);
         self.post(parts);
     }
 
-    fn post(&self, parts: Vec<Bytes>) {
+    /// Queues a frame, and writes it at once if the queue was empty. The writer task writes what
+    /// remains.
+    fn post/*>write_frame*/(&self, parts: Vec<Bytes>) {
         let bytes: usize = parts.iter().map(Bytes::len).sum();
         self.totals.add(Count::BytesSent, bytes as u64);
         let mut queue = lock(&self.queue);
-        let idle = queue.is_empty();
+        let was_empty = queue.is_empty();
         queue.extend(parts.into_iter().filter(|part| !part.is_empty()));
-        // Behind what is left over, the task writes: order is kept.
-        let written = idle && self.drain(&mut queue).unwrap_or(false);
+        // If earlier bytes are queued, the writer task writes these after them. After a write error
+        // the task is woken too, and its own failing write closes the link.
+        let written = was_empty && self.drain(&mut queue).unwrap_or(false);
         drop(queue);
         if !written {
             self.left.notify_one();
         }
     }
 
-    /// Whether the kernel took all.
-    fn drain(&self, queue: &mut VecDeque<Bytes>) -> io::Result<bool> {
+    /// Writes queued bytes without blocking, and returns whether the queue is now empty. With TLS,
+    /// writes nothing and returns false.
+    fn drain/*>try_write_queue*/(&self, queue: &mut VecDeque<Bytes>) -> io::Result<bool> {
         let WriteHalf::Plain(write) = &self.write else {
             return Ok(false);
         };
         while !queue.is_empty() {
             let slices = queue.iter().take(GATHER_MAX);
             let slices: Vec<IoSlice<'_>> = slices.map(|part| IoSlice::new(part)).collect();
-            let mut count = match write.try_write_vectored(&slices) {
-                Ok(count) => count,
+            let mut written = match write.try_write_vectored(&slices) {
+                Ok(written) => written,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),
             };
             while let Some(first) = queue.front_mut() {
-                if count < first.len() {
-                    first.advance(count);
+                if written < first.len() {
+                    first.advance(written);
                     break;
                 }
-                count -= first.len();
+                written -= first.len();
                 queue.pop_front();
             }
         }
         Ok(true)
     }
 
-    fn end(&self, error: Error) {
-        let mut waiting = lock(&self.waiting);
-        let is_lost = waiting.ended.is_none() && self.is_greeted.load(Ordering::Relaxed);
-        let error = waiting.ended.get_or_insert(error).clone();
-        let all = std::mem::take(&mut waiting.by_correlation);
-        drop(waiting);
+    /// Marks the link as closed, and fails all pending requests. The first error is kept.
+    fn end/*>close*/(&self, error: Error) {
+        let mut pending = lock(&self.waiting);
+        let is_lost = pending.ended.is_none() && self.is_greeted.load(Ordering::Relaxed);
+        let error = pending.ended.get_or_insert(error).clone();
+        let waiters = std::mem::take(&mut pending.by_correlation);
+        drop(pending);
         if is_lost {
             self.totals.add(Count::ConnectionsLost, 1);
             tracing::info!(address = self.address.as_str(), %error, "lost a connection");
         }
-        for waiter in all.into_values() {
+        for waiter in waiters.into_values() {
             waiter.tell(Err(error.clone()));
         }
     }
 
-    /// Writes what posting left over, and watches for silence meanwhile: a broker that hangs takes no more bytes either.
-    async fn tend(&self, keep_alive: Duration) -> Error {
+    /// Writes queued bytes until the socket breaks or the broker is silent, and returns the error.
+    /// Silence is monitored concurrently, because a hung broker also blocks writes.
+    async fn tend/*>run_writer*/(&self, keep_alive: Duration) -> Error {
         let write = async {
             loop {
                 self.left.notified().await;
@@ -293,30 +324,32 @@ impl Core {
         }
     }
 
-    /// Asks whether the broker is there when it is silent.
-    async fn until_silent(&self, keep_alive: Duration) -> Error {
+    /// Pings the broker after one silent `keep_alive` interval with pending requests, and returns
+    /// an error after a second one.
+    async fn until_silent/*>detect_silence*/(&self, keep_alive: Duration) -> Error {
         let mut tick = interval(keep_alive.max(Duration::from_millis(1)));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut seen = 0;
-        let mut asked = false;
+        let mut has_pinged = false;
         loop {
             tick.tick().await;
             let signs = self.signs_of_life.load(Ordering::Relaxed);
             let silent = std::mem::replace(&mut seen, signs) == signs;
             let is_greeted = self.is_greeted.load(Ordering::Relaxed);
             if !silent || !is_greeted || lock(&self.waiting).by_correlation.is_empty() {
-                asked = false;
-            } else if asked {
+                has_pinged = false;
+            } else if has_pinged {
                 let context = format!("{} has been silent", self.address);
                 return Error::new(Kind::TimedOut, context);
             } else {
-                asked = true;
+                has_pinged = true;
                 self.ping();
             }
         }
     }
 
-    async fn write_left(&self) -> io::Result<()> {
+    /// Writes all queued bytes, waiting for the socket as needed.
+    async fn write_left/*>write_queued*/(&self) -> io::Result<()> {
         match &self.write {
             WriteHalf::Plain(write) => loop {
                 write.writable().await?;
@@ -339,38 +372,42 @@ impl Core {
         }
     }
 
-    fn note_life(&self) {
+    fn note_life/*>record_sign_of_life*/(&self) {
         self.signs_of_life.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Sends a Metadata request for no topics, whose response serves as a sign of life.
     fn ping(&self) {
-        let nothing = MetadataRequest {
+        let request = MetadataRequest {
             topics: Some(Vec::new()),
             create: false,
         };
         let correlation = self.correlation.fetch_add(1, Ordering::Relaxed);
-        if let Ok(parts) = encode(correlation, 0, &nothing, Vec::new()) {
+        if let Ok(parts) = encode(correlation, 0, &request, Vec::new()) {
             self.ask(correlation, parts, Waiter::Once(Box::new(drop)));
         }
     }
 
-    fn broken(&self, error: io::Error) -> Error {
+    /// Wraps a socket error as `Disconnected`.
+    fn broken/*>io_error*/(&self, error: io::Error) -> Error {
         let context = format!("the connection to {} broke", self.address);
         Error::with(Kind::Disconnected, context, error)
     }
 }
 
 impl Waiter {
-    fn tell(self, answer: Result<Reply, Error>) {
+    /// Calls the callback with a response or an error.
+    fn tell/*>deliver*/(self, response: Result<Reply, Error>) {
         match self {
-            Self::Once(once) => once(answer),
-            Self::Many(many) => many(answer),
+            Self::Once(once) => once(response),
+            Self::Many(many) => many(response),
         }
     }
 }
 
-struct Reader {
-    core: Arc<Core>,
+/// The task that reads a link's response frames and dispatches them.
+struct Reader/*>FrameReader*/ {
+    core/*>link*/: Arc<Core>,
     socket: Box<dyn AsyncRead + Send + Unpin>,
     buffer: BytesMut,
     spares: SpareBuffers,
@@ -378,6 +415,7 @@ struct Reader {
 }
 
 impl Reader {
+    /// Reads and dispatches frames until an error occurs, and returns that error.
     async fn run(mut self) -> Error {
         loop {
             match self.frame().await {
@@ -387,20 +425,22 @@ impl Reader {
         }
     }
 
-    async fn frame(&mut self) -> Result<Reply, Error> {
+    /// Reads one complete response frame, and verifies its header and checksum.
+    async fn frame/*>read_frame*/(&mut self) -> Result<Reply, Error> {
         let filled = self.fill(HEADER_BYTES).await;
-        // An alert is shorter than a header, and the connection ends behind it.
+        // Check for a TLS alert before the read error: an alert is shorter than a header, and the
+        // connection closes after it.
         if corelog_tls::is_alert(&self.buffer) {
-            let why = format!(
+            let context = format!(
                 "connect to {}: the listener speaks only TLS",
                 self.core.address
             );
-            return Err(Error::mismatched(Mismatch::NeedsTls, why));
+            return Err(Error::mismatched(Mismatch::NeedsTls, context));
         }
         filled?;
         let header = Header::parse(&self.buffer, self.limits)?;
         if !header.is_response() {
-            let context = format!("{} asks, where it should answer", self.core.address);
+            let context = format!("{} sent a request instead of a response", self.core.address);
             return Err(Error::new(Kind::Protocol, context));
         }
         let bytes = header.frame_bytes();
@@ -411,11 +451,12 @@ impl Reader {
         Reply::of(header, self.buffer.split_to(bytes).freeze())
     }
 
-    async fn fill(&mut self, bytes: usize) -> Result<(), Error> {
+    /// Reads from the socket until the buffer holds at least `bytes`.
+    async fn fill/*>fill_buffer*/(&mut self, bytes: usize) -> Result<(), Error> {
         while self.buffer.len() < bytes {
             let missing = bytes - self.buffer.len();
             if self.buffer.capacity() < bytes {
-                let more = missing.clamp(4096, READ_STEP_BYTES);
+                let more = missing.clamp(READ_STEP_BYTES_MIN, READ_STEP_BYTES);
                 self.spares.reserve(&mut self.buffer, more);
             }
             let read = self.socket.read_buf(&mut self.buffer).await;
@@ -426,19 +467,21 @@ impl Reader {
         Ok(())
     }
 
-    fn hand_over(&self, reply: Reply) {
+    /// Passes a response to its request's callback. A stream's callback stays registered while more
+    /// frames follow.
+    fn hand_over/*>dispatch*/(&self, reply: Reply) {
         let correlation = reply.meta.header().correlation;
-        let mut waiting = lock(&self.core.waiting);
-        let many = match waiting.by_correlation.get(&correlation) {
-            Some(Waiter::Many(many)) if reply.has_more() => Some(Arc::clone(many)),
+        let mut pending = lock(&self.core.waiting);
+        let stream = match pending.by_correlation.get(&correlation) {
+            Some(Waiter::Many(stream)) if reply.has_more() => Some(Arc::clone(stream)),
             _ => None,
         };
-        let waiter = match many {
-            Some(many) => Some(Waiter::Many(many)),
-            // Nobody, where the answer was forgotten.
-            None => waiting.by_correlation.remove(&correlation),
+        let waiter = match stream {
+            Some(stream) => Some(Waiter::Many(stream)),
+            // There is no waiter if the subscription was cancelled.
+            None => pending.by_correlation.remove(&correlation),
         };
-        drop(waiting);
+        drop(pending);
         if let Some(waiter) = waiter {
             waiter.tell(Ok(reply));
         }

@@ -1,4 +1,4 @@
-//! A connection's login, and the next one before its session ends.
+//! The SASL login of a connection, and its renewal before the session expires.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,13 +16,14 @@ use crate::link::Link;
 use crate::options::Options;
 use crate::{Error, Kind};
 
-/// The login is this version of Hello.
-const LOGIN: (Api, u16) = (Api::Hello, 2);
-/// After a login that failed for a passing reason, such as a token endpoint that is down.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// The version of Hello that carries a login step.
+const LOGIN_VERSION: u16 = 2;
+/// The pause after a renewal has failed for a transient reason, such as a token endpoint that is
+/// down.
+const AGAIN_AFTER/*>RENEWAL_RETRY_PAUSE*/: Duration = Duration::from_secs(1);
 
-/// The task that keeps a connection logged in. It ends when this is dropped.
-pub(crate) struct Renewal(AbortHandle);
+/// The handle of the task that keeps a connection logged in. Dropping it aborts the task.
+pub(crate) struct Renewal/*>LoginRenewal*/(AbortHandle);
 
 impl Drop for Renewal {
     fn drop(&mut self) {
@@ -30,7 +31,8 @@ impl Drop for Renewal {
     }
 }
 
-/// Logs in, if the options have credentials. None also if the session never ends.
+/// Logs in, and spawns the renewal task. Returns `None` if there are no credentials, or if the
+/// session never expires.
 pub(crate) async fn start(
     link: &Arc<Link>,
     options: &Options,
@@ -48,15 +50,17 @@ pub(crate) async fn start(
     }))
 }
 
-async fn renew(link: Weak<Link>, security: Security, first: Instant, time: Duration) {
-    let mut next = Some(first);
+/// Logs in again each time a renewal is due, until the link is gone. A permanent failure closes the
+/// link.
+async fn renew/*>run_renewals*/(link: Weak<Link>, security: Security, first_due: Instant, time_limit: Duration) {
+    let mut next = Some(first_due);
     while let Some(due) = next {
         sleep_until(due).await;
         let link = link.upgrade().filter(|link| link.ended().is_none());
         let (Some(link), Some(login)) = (link, security.login()) else {
             return;
         };
-        next = match log_in(&link, login, time).await {
+        next = match log_in(&link, login, time_limit).await {
             Ok(due) => due,
             Err(error) if error.is_retriable() => {
                 tracing::warn!(address = link.address(), %error, "could not log in again");
@@ -67,8 +71,8 @@ async fn renew(link: Weak<Link>, security: Security, first: Instant, time: Durat
     }
 }
 
-/// Gives the time at which the next login is due.
-async fn log_in(link: &Link, login: &Login, time: Duration) -> Result<Option<Instant>, Error> {
+/// Runs one SASL exchange, and returns when the next login is due, if ever.
+async fn log_in(link: &Link, login: &Login, time_limit: Duration) -> Result<Option<Instant>, Error> {
     let address = link.address();
     let mechanism = login.mechanism();
     let mut exchange = Exchange::start(login, address).await?;
@@ -77,9 +81,9 @@ async fn log_in(link: &Link, login: &Login, time: Duration) -> Result<Option<Ins
             mechanism: mechanism.to_owned(),
             token: token.to_vec(),
         };
-        let asked = |correlation| encode(correlation, 0, &request, Vec::new());
-        let reply = match link.call(time, LOGIN, asked).await {
-            // A broker from before logins.
+        let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
+        let reply = match link.call(time_limit, Api::Hello, LOGIN_VERSION, encode_request).await {
+            // The broker is too old to support logins.
             Err(error) if error.kind == Kind::Broker(ErrorCode::UNSUPPORTED_VERSION) => {
                 return Err(exchange.no_sasl().into());
             }
@@ -89,12 +93,12 @@ async fn log_in(link: &Link, login: &Login, time: Duration) -> Result<Option<Ins
         match ErrorCode(response.error.to_native()) {
             ErrorCode::ILLEGAL_SASL_STATE => return Err(exchange.no_sasl().into()),
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
-                let all: Vec<&str> = response
+                let supported: Vec<&str> = response
                     .mechanisms
                     .iter()
                     .map(|name| name.as_str())
                     .collect();
-                return Err(exchange.only(&all.join(", ")).into());
+                return Err(exchange.only(&supported.join(", ")).into());
             }
             code => check(code.0, &response.message, || exchange.context())?,
         }

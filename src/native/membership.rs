@@ -14,85 +14,100 @@ use crate::cluster::Followed;
 use crate::consumer::Progress;
 use crate::{Error, TopicPartition};
 
-/// A partition as the coordinator names it.
-pub(crate) type Key = (TopicId, PartitionIndex);
+/// A partition as the coordinator identifies it: by topic id and index.
+pub(crate) type Key/*>PartitionKey*/ = (TopicId, PartitionIndex);
 
-/// Each partition with the name of its topic, which is empty if the coordinator doesn't tell it.
+/// A member's assigned partitions, each with its topic's name. The name is empty if the coordinator
+/// didn't send it.
 pub(crate) type Assignment = BTreeMap<Key, Arc<str>>;
 
-pub(crate) struct Shared {
+/// A [`Membership`] behind a lock, with change notifications for the consumer and the background
+/// task.
+pub(crate) struct Shared/*>SharedMembership*/ {
     pub group: String,
     membership: Mutex<Membership>,
-    /// The consumer must look at the membership before its next record. It is only written under the lock.
-    has_news: AtomicBool,
+    /// Whether the consumer must check the membership before its next record. It is written only
+    /// under the lock.
+    has_news/*>has_updates*/: AtomicBool,
+    /// Wakes the callers of [`Shared::until`].
     changed: Notify,
 }
 
+/// A member's state in its consumer group: identity, owned partitions, and updates for the next
+/// poll.
 pub(crate) struct Membership {
-    /// Its epoch is 0 while it is not in the group.
+    /// The member's ids and epoch. The epoch is 0 while it is not in the group.
     pub member: Member,
     /// The partitions that heartbeats report as owned.
     pub claims: BTreeMap<Key, Claim>,
-    /// Lost partitions that the consumer still has.
+    /// Lost partitions that the consumer has not dropped yet.
     pub lost: BTreeMap<Key, Claim>,
     pub polling: Polling,
-    /// The next poll is to start an automatic commit.
+    /// Whether the next poll must queue an automatic commit.
     pub is_commit_due: bool,
-    /// For the next poll to return.
+    /// An error of the background task, for the next poll to return.
     pub error: Option<Error>,
-    /// Of the last claim.
-    serial: u64,
+    /// The last serial number that was given to a claim's token.
+    serial/*>last_serial*/: u64,
+    /// Wakes a consumer that is waiting for records.
     waker: Option<Waker>,
 }
 
-/// Whether the application polls. The background task asks, so that a poll needs no clock.
+/// The state of the `max_poll_interval` check. The background task keeps the time, so that a poll
+/// needs no clock.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Polling {
+pub(crate) enum Polling/*>PollStatus*/ {
     /// The application doesn't have the consumer yet.
     Building,
+    /// The application has polled since the last check.
     Active,
-    /// No poll has come since this time.
-    Asked(Instant),
-    /// The member stays out of the group until the next poll.
+    /// The application has not polled since this time.
+    Asked/*>IdleSince*/(Instant),
+    /// The interval was exceeded. The member stays out of the group until the next poll.
     Overdue,
 }
 
-/// One period in which the member owns a partition.
-pub(crate) struct Claim {
-    pub ticket: Ticket,
+/// The state of a partition during one continuous period in which the member owns it.
+pub(crate) struct Claim/*>PartitionClaim*/ {
+    pub ticket/*>token*/: Ticket,
     pub stage: Stage,
-    /// Where reading has started.
-    pub start: Offset,
-    /// The position that needs no commit.
+    /// The offset at which reading started.
+    pub start/*>start_offset*/: Offset,
+    /// The position that needs no commit. `None` if there is no committed offset, or it is
+    /// uncertain.
     pub committed: Option<Offset>,
-    /// How many of the delivered records a commit or a rewind has covered.
-    pub covered: u64,
-    /// For the background task to commit.
-    pub due: Option<Progress>,
+    /// The number of delivered records that a commit or a rewind has covered.
+    pub covered/*>records_covered*/: u64,
+    /// The progress that the background task is to commit automatically.
+    pub due/*>queued_commit*/: Option<Progress>,
 }
 
-/// Names a claim. It is void once the partition was released, lost or rewound, even if the member owns it again.
+/// Identifies one period of owning a partition. It becomes invalid once the partition is released,
+/// lost or rewound, even if the member owns it again.
 #[derive(Clone)]
-pub(crate) struct Ticket {
-    pub topic: TopicId,
-    pub at: TopicPartition,
+pub(crate) struct Ticket/*>ClaimToken*/ {
+    pub topic/*>topic_id*/: TopicId,
+    pub at/*>topic_partition*/: TopicPartition,
+    /// Distinguishes this period of ownership from others of the same partition.
     serial: u64,
 }
 
-/// In their order. The consumer has the partition from `Reading` to `Revoking`.
-pub(crate) enum Stage {
-    /// The first offset is being looked for.
+/// The stages of an assigned partition, in order. The consumer holds the partition from `Reading`
+/// through `Revoking`.
+pub(crate) enum Stage/*>ClaimStage*/ {
+    /// The start offset is being looked up.
     Starting,
-    /// As `Starting`, but an open transaction has an offset for it.
+    /// The start offset waits for an open transaction, which has a pending offset commit.
     Unstable,
-    /// The next poll takes it.
+    /// The start offset is known, and the next poll starts to read.
     Ready(Followed),
+    /// The consumer reads the partition.
     Reading,
-    /// The coordinator wants it back, and the next poll says so.
+    /// The coordinator has revoked the partition, and the next poll reports that.
     Revoked,
-    /// The application knows, and the next poll gives it up.
+    /// The application was notified of the revocation, and the next poll gives the partition up.
     Revoking,
-    /// It is released as soon as no commit is due or under way.
+    /// The partition is released as soon as no commit is queued or in flight.
     Releasing,
 }
 
@@ -125,15 +140,16 @@ impl Shared {
         read(&self.lock())
     }
 
-    /// A change of which [`Shared::until`] hears.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Membership) -> T) -> T {
+    /// Changes the membership under the lock, and wakes the callers of [`Shared::until`].
+    pub(crate) fn change/*>update*/<T>(&self, change: impl FnOnce(&mut Membership) -> T) -> T {
         let outcome = change(&mut self.lock());
         self.changed.notify_waiters();
         outcome
     }
 
-    /// A change of which the consumer hears, too.
-    pub(crate) fn announce<T>(&self, change: impl FnOnce(&mut Membership) -> T) -> T {
+    /// Changes the membership as [`Shared::change`] does, and makes the consumer check it before
+    /// the next record.
+    pub(crate) fn announce/*>update_and_wake_consumer*/<T>(&self, change: impl FnOnce(&mut Membership) -> T) -> T {
         let (outcome, waker) = self.change(|membership| {
             self.has_news.store(true, Ordering::Relaxed);
             (change(membership), membership.waker.take())
@@ -144,34 +160,40 @@ impl Shared {
         outcome
     }
 
+    /// Returns whether the consumer must check the membership. It takes no lock.
     #[inline]
-    pub(crate) fn has_news(&self) -> bool {
+    pub(crate) fn has_news/*>has_updates*/(&self) -> bool {
         self.has_news.load(Ordering::Relaxed)
     }
 
-    /// There is news until `take` finds none.
-    pub(crate) fn take_news<T>(
+    /// Calls `take` under the lock to get the consumer's next update. The update flag stays set
+    /// until `take` returns `None`.
+    pub(crate) fn take_news/*>take_update*/<T>(
         &self,
         take: impl FnOnce(&mut Membership) -> Option<T>,
     ) -> Option<T> {
         self.change(|membership| {
-            let news = take(membership);
-            self.has_news.store(news.is_some(), Ordering::Relaxed);
-            news
+            let update = take(membership);
+            self.has_news.store(update.is_some(), Ordering::Relaxed);
+            update
         })
     }
 
-    pub(crate) fn wake_on_news(&self, waker: &Waker) {
+    /// Registers the consumer's waker for the next update.
+    pub(crate) fn wake_on_news/*>register_waker*/(&self, waker: &Waker) {
         self.lock().waker = Some(waker.clone());
+        // An update may have arrived before the waker was stored.
         if self.has_news() {
             waker.wake_by_ref();
         }
     }
 
-    pub(crate) async fn until(&self, is_so: impl Fn(&Membership) -> bool) {
+    /// Waits until the membership satisfies `condition`.
+    pub(crate) async fn until/*>wait_until*/(&self, condition: impl Fn(&Membership) -> bool) {
         loop {
+            // Created before the check, so that a change in between is not missed.
             let changed = self.changed.notified();
-            if self.read(&is_so) {
+            if self.read(&condition) {
                 return;
             }
             changed.await;
@@ -180,18 +202,21 @@ impl Shared {
 }
 
 impl Membership {
-    pub(crate) fn owned(&self) -> Vec<Partitions> {
+    /// Returns the owned partitions by topic, as a heartbeat reports them.
+    pub(crate) fn owned/*>owned_partitions*/(&self) -> Vec<Partitions> {
         by_topic(self.claims.keys().copied())
     }
 
-    /// Takes the coordinator's answer. True if a partition has come, or has to go.
-    pub(crate) fn assign(&mut self, epoch: i32, assignment: &Assignment) -> bool {
+    /// Applies the epoch and the assignment of a heartbeat response. Returns whether a partition
+    /// was added or revoked.
+    pub(crate) fn assign/*>apply_assignment*/(&mut self, epoch: i32, assignment: &Assignment) -> bool {
         self.member.epoch = epoch;
         let mut has_changed = false;
         for (key, claim) in &mut self.claims {
             claim.stage = match claim.stage {
                 _ if assignment.contains_key(key) => continue,
                 Stage::Revoked | Stage::Revoking | Stage::Releasing => continue,
+                // The application never got this partition, so there is no revocation to report.
                 Stage::Starting | Stage::Unstable | Stage::Ready(_) => Stage::Releasing,
                 Stage::Reading => Stage::Revoked,
             };
@@ -210,7 +235,8 @@ impl Membership {
         has_changed
     }
 
-    /// The member is out of the group. Says how many partitions it had.
+    /// Marks all partitions as lost, because the member is out of the group. Returns how many it
+    /// owned.
     pub(crate) fn lose_all(&mut self) -> u64 {
         self.member.epoch = 0;
         let claims = std::mem::take(&mut self.claims);
@@ -220,38 +246,41 @@ impl Membership {
         count
     }
 
-    pub(crate) fn owns(&self, ticket: &Ticket) -> bool {
-        let claim = self.claims.get(&ticket.key());
-        claim.is_some_and(|claim| claim.ticket.serial == ticket.serial)
+    /// Returns whether the token is still valid for a partition that the member owns.
+    pub(crate) fn owns(&self, token: &Ticket) -> bool {
+        let claim = self.claims.get(&token.key());
+        claim.is_some_and(|claim| claim.ticket.serial == token.serial)
     }
 
-    /// It may be a lost one.
-    pub(crate) fn claim(&mut self, ticket: &Ticket) -> Option<&mut Claim> {
-        let key = ticket.key();
-        let both = [self.claims.get_mut(&key), self.lost.get_mut(&key)];
-        both.into_iter()
+    /// Returns the owned or lost claim that the token identifies, if the token is still valid.
+    pub(crate) fn claim/*>claim_mut*/(&mut self, token: &Ticket) -> Option<&mut Claim> {
+        let key = token.key();
+        let candidates = [self.claims.get_mut(&key), self.lost.get_mut(&key)];
+        candidates.into_iter()
             .flatten()
-            .find(|claim| claim.ticket.serial == ticket.serial)
+            .find(|claim| claim.ticket.serial == token.serial)
     }
 
-    /// The partitions that the consumer has, lost ones included.
-    pub(crate) fn held(&self) -> impl Iterator<Item = &Claim> {
-        let all = self.claims.values().chain(self.lost.values());
-        all.filter(|claim| claim.is_held())
+    /// Returns the claims of the partitions that the consumer holds, including lost ones.
+    pub(crate) fn held/*>held_claims*/(&self) -> impl Iterator<Item = &Claim> {
+        let claims = self.claims.values().chain(self.lost.values());
+        claims.filter(|claim| claim.is_held())
     }
 
-    pub(crate) fn held_mut(&mut self) -> impl Iterator<Item = &mut Claim> {
-        let all = self.claims.values_mut().chain(self.lost.values_mut());
-        all.filter(|claim| claim.is_held())
+    pub(crate) fn held_mut/*>held_claims_mut*/(&mut self) -> impl Iterator<Item = &mut Claim> {
+        let claims = self.claims.values_mut().chain(self.lost.values_mut());
+        claims.filter(|claim| claim.is_held())
     }
 
-    pub(crate) fn tickets(&self, is_wanted: impl Fn(&Claim) -> bool) -> Vec<Ticket> {
+    /// Returns the tokens of the owned claims that satisfy the predicate.
+    pub(crate) fn tickets/*>tokens_where*/(&self, is_wanted: impl Fn(&Claim) -> bool) -> Vec<Ticket> {
         let wanted = self.claims.values().filter(|claim| is_wanted(claim));
         wanted.map(|claim| claim.ticket.clone()).collect()
     }
 
-    /// No offset that was taken from the consumer up to now can be committed any more.
-    pub(crate) fn void_tickets(&mut self) {
+    /// Gives the held claims new tokens, so that no offsets taken from the consumer so far can be
+    /// committed.
+    pub(crate) fn void_tickets/*>invalidate_tokens*/(&mut self) {
         self.serial += 1;
         let serial = self.serial;
         for claim in self.held_mut() {
@@ -262,10 +291,11 @@ impl Membership {
 }
 
 impl Claim {
-    fn new((topic, partition): Key, serial: u64) -> Self {
-        let at = TopicPartition::new("", partition);
+    fn new(key: Key, serial: u64) -> Self {
+        let (topic, partition) = key;
+        let topic_partition = TopicPartition::new("", partition);
         Self {
-            ticket: Ticket { topic, at, serial },
+            ticket: Ticket { topic, at: topic_partition, serial },
             stage: Stage::Starting,
             start: Offset(0),
             committed: None,
@@ -274,11 +304,13 @@ impl Claim {
         }
     }
 
-    /// A partition can't start before a heartbeat has brought the name of its topic.
+    /// Returns whether the start offset can and must be looked up. That needs the topic's name from
+    /// a heartbeat response.
     pub(crate) fn needs_start(&self) -> bool {
         matches!(self.stage, Stage::Starting | Stage::Unstable) && !self.ticket.at.topic.is_empty()
     }
 
+    /// Returns whether the consumer has a cursor for the partition.
     fn is_held(&self) -> bool {
         matches!(
             self.stage,
@@ -286,6 +318,7 @@ impl Claim {
         )
     }
 
+    /// Returns whether the coordinator has taken the partition out of the assignment.
     pub(crate) fn is_revoked(&self) -> bool {
         matches!(
             self.stage,
@@ -297,18 +330,21 @@ impl Claim {
         matches!(self.stage, Stage::Releasing)
     }
 
+    /// Returns whether records were delivered that no commit or rewind has covered.
     pub(crate) fn has_uncommitted_records(&self, progress: Progress) -> bool {
         progress.delivered > self.covered
     }
 
-    /// A commit that is due may be under way, and replace the committed offset.
+    /// Returns whether `progress` must be committed. It must while an automatic commit is queued,
+    /// because that one may be in flight and replace the committed offset.
     pub(crate) fn needs_commit(&self, progress: Progress) -> bool {
         self.due.is_some()
             || self.committed != Some(progress.position)
             || self.has_uncommitted_records(progress)
     }
 
-    pub(crate) fn note_committed(&mut self, progress: Progress) {
+    /// Records that `progress` is committed, and drops a queued commit of the same position.
+    pub(crate) fn note_committed/*>mark_committed*/(&mut self, progress: Progress) {
         self.committed = Some(progress.position);
         self.covered = self.covered.max(progress.delivered);
         self.due.take_if(|due| due.position == progress.position);
@@ -321,8 +357,8 @@ impl Ticket {
     }
 }
 
-/// The order stays.
-pub(crate) fn by_topic(keys: impl Iterator<Item = Key>) -> Vec<Partitions> {
+/// Groups adjacent partitions of the same topic, and keeps their order.
+pub(crate) fn by_topic/*>group_by_topic*/(keys: impl Iterator<Item = Key>) -> Vec<Partitions> {
     let keys: Vec<Key> = keys.collect();
     let topics = keys.chunk_by(|a, b| a.0 == b.0).map(|keys| Partitions {
         topic: keys[0].0.0,

@@ -1,4 +1,4 @@
-//! Looking up offsets.
+//! Resolves positions in partitions to offsets, with ListOffsets.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +11,37 @@ use crate::error::check;
 use crate::topics::{Leader, Topic};
 use crate::{Client, Error, Kind};
 
-/// A place in a partition.
+/// The timestamp with which ListOffsets requests the end of a partition.
+const LATEST_TIMESTAMP: i64 = -1;
+/// The timestamp with which ListOffsets requests the log start offset.
+const EARLIEST_TIMESTAMP: i64 = -2;
+
+/// A point in a partition at which to start reading.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Position {
-    /// The first record that is kept.
+    /// The oldest retained record.
     Earliest,
-    /// Behind the last record.
+    /// The end of the partition, after its last record.
     Latest,
     /// The record with this offset.
     Offset(Offset),
-    /// The first record whose timestamp is this or later; behind the last record if none is.
+    /// The first record with this timestamp or a later one. The end of the partition if there is
+    /// none.
     Time(TimestampMs),
 }
 
-/// Which records of transactions are read.
+/// The isolation level, which decides whether records of open and aborted transactions are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Isolation {
-    /// All, as they are written.
+    /// Reads all records, as soon as they are written.
     Uncommitted,
-    /// Those of committed transactions, once these have ended.
+    /// Reads a transaction's records only once it has committed.
     Committed,
 }
 
 impl Isolation {
-    /// As requests say it.
-    pub(crate) fn number(self) -> u8 {
+    /// Returns the number that stands for this level in requests.
+    pub(crate) fn number/*>wire_value*/(self) -> u8 {
         match self {
             Self::Uncommitted => v2::UNCOMMITTED,
             Self::Committed => v2::COMMITTED,
@@ -44,19 +50,20 @@ impl Isolation {
 }
 
 impl Position {
-    /// What the broker is asked; none where it need not be.
-    fn time(self) -> Option<i64> {
+    /// Returns the timestamp for a ListOffsets request, or `None` for an offset, which needs no
+    /// lookup.
+    fn time/*>lookup_timestamp*/(self) -> Option<i64> {
         match self {
             Self::Offset(_) => None,
-            Self::Latest => Some(-1),
-            Self::Earliest => Some(-2),
+            Self::Latest => Some(LATEST_TIMESTAMP),
+            Self::Earliest => Some(EARLIEST_TIMESTAMP),
             Self::Time(time) => Some(time.0.max(0)),
         }
     }
 }
 
 impl Client {
-    /// The offsets of places in partitions of a topic.
+    /// Resolves a position to an offset in each of these partitions of a topic.
     ///
     /// # Cancel safety
     /// Safe: it changes nothing.
@@ -72,8 +79,9 @@ impl Client {
             .await
     }
 
-    /// With [`Isolation::Committed`], a partition ends where its first open transaction starts.
-    pub(crate) async fn offsets_under(
+    /// Resolves positions to offsets, with fresh metadata and retries. With
+    /// [`Isolation::Committed`], a partition ends where its first open transaction starts.
+    pub(crate) async fn offsets_under/*>offsets_with_isolation*/(
         &self,
         topic: &str,
         positions: &BTreeMap<PartitionIndex, Position>,
@@ -86,54 +94,57 @@ impl Client {
         .await
     }
 
-    /// One try. Where no record has the time that is asked for, it is behind the last one. The end is
-    /// asked for first: records that come between the two answers are then not passed over.
-    pub(crate) async fn look_up(
+    /// Resolves positions to offsets, in one attempt. A time after the last record resolves to the
+    /// end of the partition.
+    pub(crate) async fn look_up/*>look_up_offsets*/(
         &self,
         topic: &Topic,
         positions: &BTreeMap<PartitionIndex, Position>,
         isolation: Isolation,
     ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
+        // Request the ends first. A record that is appended between the two responses is then not
+        // skipped.
         let timed = positions.iter();
         let timed = timed.filter(|(_, position)| matches!(position, Position::Time(_)));
         let ends = timed.map(|(partition, _)| (*partition, Position::Latest));
         let ends = self.list(topic, &ends.collect(), isolation).await?;
-        let found = self.list(topic, positions, isolation).await?.into_iter();
-        let found = found.map(|(partition, offset)| {
+        let offsets = self.list(topic, positions, isolation).await?.into_iter();
+        let offsets = offsets.map(|(partition, offset)| {
             let end = ends.get(&partition).copied().flatten();
             (partition, offset.or(end).unwrap_or_default())
         });
-        Ok(found.collect())
+        Ok(offsets.collect())
     }
 
-    /// As [`Client::look_up`], for one partition.
-    pub(crate) async fn look_up_one(
+    /// Resolves one partition's position to an offset, as [`Client::look_up`] does.
+    pub(crate) async fn look_up_one/*>look_up_offset*/(
         &self,
         topic: &Topic,
         partition: PartitionIndex,
         position: Position,
         isolation: Isolation,
     ) -> Result<Offset, Error> {
-        let wanted = BTreeMap::from([(partition, position)]);
-        let found = self.look_up(topic, &wanted, isolation).await?;
-        Ok(found.get(&partition).copied().unwrap_or_default())
+        let positions = BTreeMap::from([(partition, position)]);
+        let offsets = self.look_up(topic, &positions, isolation).await?;
+        Ok(offsets.get(&partition).copied().unwrap_or_default())
     }
 
-    /// Asks the leaders. None where no record is at that time or later.
-    async fn list(
+    /// Sends one ListOffsets request per leader. An offset is `None` if no record has the requested
+    /// time or a later one.
+    async fn list/*>list_offsets*/(
         &self,
         topic: &Topic,
         positions: &BTreeMap<PartitionIndex, Position>,
         isolation: Isolation,
     ) -> Result<BTreeMap<PartitionIndex, Option<Offset>>, Error> {
-        let mut found = BTreeMap::new();
+        let mut offsets = BTreeMap::new();
         let mut by_leader: BTreeMap<Leader, Vec<ListPart>> = BTreeMap::new();
         for (partition, position) in positions {
-            let led = topic.existing(*partition)?;
+            let route = topic.existing(*partition)?;
             match (position, position.time()) {
-                (Position::Offset(offset), _) => drop(found.insert(*partition, Some(*offset))),
+                (Position::Offset(offset), _) => drop(offsets.insert(*partition, Some(*offset))),
                 (_, None) => {}
-                (_, Some(time)) => by_leader.entry(led.led_by()?).or_default().push(ListPart {
+                (_, Some(time)) => by_leader.entry(route.led_by()?).or_default().push(ListPart {
                     topic: topic.id.0,
                     partition: partition.0,
                     epoch: -1,
@@ -145,7 +156,7 @@ impl Client {
             let request = ListOffsetsRequest { parts };
             let connection = self.connection(leader).await?;
             let version = connection.hello().version(Api::ListOffsets)?;
-            let asked = |correlation| match version {
+            let encode_request = |correlation| match version {
                 1 => encode(correlation, 0, &request, Vec::new()),
                 _ => {
                     let request = v2::ListOffsetsRequest {
@@ -155,7 +166,7 @@ impl Client {
                     encode(correlation, 0, &request, Vec::new())
                 }
             };
-            let reply = connection.call(Api::ListOffsets, asked).await?;
+            let reply = connection.call(Api::ListOffsets, encode_request).await?;
             let parts: &[ArchivedListed] = match version {
                 1 => &reply.meta.read::<ListOffsetsResponse>()?.parts,
                 _ => &reply.meta.read::<v2::ListOffsetsResponse>()?.parts,
@@ -163,19 +174,20 @@ impl Client {
             if parts.len() != request.parts.len() {
                 return Err(other_partitions());
             }
-            for (asked, listed) in request.parts.iter().zip(parts) {
+            for (requested, listed) in request.parts.iter().zip(parts) {
                 check(listed.error.to_native(), "", || {
-                    format!("look up offsets of '{}'/{}", topic.name, asked.partition)
+                    format!("look up offsets of '{}'/{}", topic.name, requested.partition)
                 })?;
                 let offset = Some(Offset(listed.offset.to_native())).filter(|o| o.0 >= 0);
-                found.insert(PartitionIndex(asked.partition), offset);
+                offsets.insert(PartitionIndex(requested.partition), offset);
             }
         }
-        Ok(found)
+        Ok(offsets)
     }
 }
 
-pub(crate) fn other_partitions() -> Error {
-    let context = "the broker answers for other partitions than were asked for";
+/// Returns the error for a response whose number of partitions differs from the request's.
+pub(crate) fn other_partitions/*>partition_mismatch_error*/() -> Error {
+    let context = "the broker's response doesn't match the requested partitions";
     Error::new(Kind::Protocol, context)
 }

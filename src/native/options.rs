@@ -1,4 +1,4 @@
-//! How a client behaves.
+//! The settings of a client, and their builder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,30 +9,37 @@ use corelog_wire::native::{Api, ApiRange};
 use crate::counters::Totals;
 use crate::hello::spoken;
 
-/// Times and bounds of a client and of what is made from it.
+/// The timeouts and limits of a client, and of its producers and consumers. [`Builder`] describes
+/// them.
 #[derive(Clone, Debug)]
-pub(crate) struct Options {
+pub(crate) struct Options/*>ClientOptions*/ {
+    /// The bootstrap addresses, each `HOST:PORT`.
     pub bootstrap: Vec<String>,
+    /// The client id, which the broker's logs show.
     pub name: String,
     pub connect_timeout: Duration,
     pub request_timeout: Duration,
+    /// How long a call keeps retrying after retriable errors.
     pub retry_for: Duration,
     pub backoff_min: Duration,
     pub backoff_max: Duration,
+    /// The silence after which the broker is pinged.
     pub keep_alive: Duration,
     pub metadata_age_max: Duration,
+    /// The largest payload that the client accepts in one frame.
     pub payload_bytes_max: u32,
-    pub ranges: Vec<ApiRange>,
+    /// The API versions that the client offers in its Hello.
+    pub ranges/*>api_ranges*/: Vec<ApiRange>,
     pub security: Security,
-    /// Where the client and its connections count.
+    /// The counters that the client and its connections update.
     pub totals: Arc<Totals>,
 }
 
-/// How often a topic is asked for again that the broker says it does not have: one that was just
-/// created may not be known everywhere.
+/// The limit of attempts for a topic that the broker reports as unknown. A topic that was just
+/// created may not be known on every node.
 pub(crate) const UNKNOWN_TOPIC_TRIES: u32 = 4;
 
-/// What a [`crate::Client`] is made from.
+/// The settings of a [`crate::Client`].
 #[derive(Clone, Debug)]
 pub struct Builder {
     pub(crate) options: Options,
@@ -59,20 +66,22 @@ impl Builder {
         }
     }
 
-    /// The native address of any node, `HOST:PORT`. Repeat it for more: they are tried in turn, each
-    /// half a second after the one before at the latest. Once connected, the client knows all nodes.
+    /// Adds the native address of any node, `HOST:PORT`. Several addresses are tried in turn, each
+    /// at most half a second after the previous one. Once connected, the client discovers all
+    /// nodes.
     pub fn bootstrap(mut self, address: impl Into<String>) -> Self {
         self.options.bootstrap.push(address.into());
         self
     }
 
-    /// The name that the broker's logs show.
+    /// Sets the client's name, which the broker's logs show.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.options.name = name.into();
         self
     }
 
-    /// TLS and a login for every connection; neither if not set. Connections log in again before their sessions end.
+    /// Sets TLS and a login for every connection; neither by default. Connections log in again
+    /// before their sessions expire.
     ///
     /// ```no_run
     /// use corelog_native::{Client, Security};
@@ -88,47 +97,47 @@ impl Builder {
         self
     }
 
-    /// How long one connection may take to be made; 10 s if not set.
+    /// Sets how long one attempt to connect may take; 10 s by default.
     pub fn connect_timeout(mut self, time: Duration) -> Self {
         self.options.connect_timeout = time;
         self
     }
 
-    /// How long one answer may take; 30 s if not set.
+    /// Sets how long to wait for one response; 30 s by default.
     pub fn request_timeout(mut self, time: Duration) -> Self {
         self.options.request_timeout = time;
         self
     }
 
-    /// How long a call goes on trying after errors that may pass; 30 s if not set. A producer has a
-    /// time of its own, see [`crate::ProducerBuilder::delivery_timeout`].
+    /// Sets how long a call keeps retrying after retriable errors; 30 s by default. A producer has
+    /// its own limit, [`crate::ProducerBuilder::delivery_timeout`].
     pub fn retry_for(mut self, time: Duration) -> Self {
         self.options.retry_for = time;
         self
     }
 
-    /// The first pause between tries, and the longest: each next one doubles. 20 ms and 1 s if not
-    /// set. News of another leader ends the pause of a producer or a consumer.
+    /// Sets the first and the longest pause between attempts; 20 ms and 1 s by default. Each pause
+    /// doubles the previous one. A change of leader ends the pause of a producer or a consumer.
     pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
         self.options.backoff_min = first;
         self.options.backoff_max = longest;
         self
     }
 
-    /// After so long a silence the broker is asked whether it is there; 10 s if not set.
+    /// Sets the silence after which the broker is pinged; 10 s by default.
     pub fn keep_alive(mut self, time: Duration) -> Self {
         self.options.keep_alive = time;
         self
     }
 
-    /// How often producers and consumers look for new partitions; 60 s if not set. Brokers from 0.2.0 on
-    /// push them at once.
+    /// Sets how often producers and consumers check for new partitions; 60 s by default. Brokers
+    /// from 0.2.0 on push them at once.
     pub fn metadata_age_max(mut self, time: Duration) -> Self {
         self.options.metadata_age_max = time;
         self
     }
 
-    /// Claims to speak other versions than this build does, to test how versions are agreed on.
+    /// Overrides the API versions that the client offers, to test version negotiation.
     #[doc(hidden)]
     pub fn ranges(mut self, ranges: Vec<ApiRange>) -> Self {
         self.options.ranges = ranges;

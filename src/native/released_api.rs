@@ -1,9 +1,9 @@
-//! The list of APIs that programs know. It is frozen, because they may match it exhaustively. The crate itself uses
-//! the list of `corelog_wire`, which grows.
+//! The released list of APIs. It is frozen, because applications may match it exhaustively. The
+//! crate itself uses the list of `corelog_wire`, which grows.
 
 use corelog_wire::native::ApiRange;
 
-/// A request and its response, of those from before groups and transactions.
+/// An API of the native protocol, among those that existed before groups and transactions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u16)]
 pub enum Api {
@@ -37,6 +37,7 @@ impl Api {
         Api::DescribeTopic,
     ];
 
+    /// Returns the API's number in a frame header.
     pub const fn number(self) -> u16 {
         self as u16
     }
@@ -45,7 +46,7 @@ impl Api {
         Self::ALL.into_iter().find(|api| api.number() == number)
     }
 
-    /// Its versions from before groups and transactions.
+    /// Returns the versions that the API had before groups and transactions.
     pub const fn range(self) -> ApiRange {
         let max = match self {
             Api::Hello

@@ -1,4 +1,4 @@
-//! One frame of an answer.
+//! One response frame.
 
 use bytes::Bytes;
 use corelog_wire::native::v1::HelloResponse;
@@ -7,44 +7,47 @@ use corelog_wire::native::{Api, Header, Meta};
 use crate::error::check;
 use crate::{Error, Kind};
 
-/// A whole frame whose header and archive are as they were sent.
+/// A complete response frame, whose header and archive have passed the checksum.
 pub(crate) struct Reply {
     pub meta: Meta,
     frame: Bytes,
 }
 
 impl Reply {
-    pub(crate) fn of(header: Header, frame: Bytes) -> Result<Self, Error> {
+    /// Verifies the checksum of a frame whose header is parsed already.
+    pub(crate) fn of/*>from_frame*/(header: Header, frame: Bytes) -> Result<Self, Error> {
         let meta = Meta::of(header, &frame)?;
         Ok(Self { meta, frame })
     }
 
-    /// Says that this is the answer to what was asked, before it is read as one. A broker that does
-    /// not speak what it was asked in, or does not serve yet, answers as if it had been greeted.
+    /// Checks that this is a response to the given API and version, before it is decoded as one. A
+    /// broker that doesn't support the request, or is not serving yet, sends a Hello response
+    /// instead.
     ///
     /// # Errors
-    /// The broker's refusal; `Protocol` for an answer to something else.
-    pub(crate) fn expect(&self, api: Api, version: u16) -> Result<(), Error> {
-        let found = self.meta.header().api;
-        let at = self.meta.header().version;
-        if (found, at) == (api.number(), version) {
+    /// The error of such a Hello response. `Protocol` for a response to anything else.
+    pub(crate) fn expect/*>check_api*/(&self, api: Api, version: u16) -> Result<(), Error> {
+        let actual_api = self.meta.header().api;
+        let actual_version = self.meta.header().version;
+        if (actual_api, actual_version) == (api.number(), version) {
             return Ok(());
         }
-        if (found, at) == (Api::Hello.number(), 1) {
+        if (actual_api, actual_version) == (Api::Hello.number(), 1) {
             let hello = self.meta.read::<HelloResponse>()?;
             check(hello.error.to_native(), &hello.message, || {
-                format!("ask for {api:?}")
+                format!("request {api:?}")
             })?;
         }
-        let context = format!("{api:?} {version} was answered as {found} {at}");
+        let context = format!("{api:?} v{version} got a response of API {actual_api} v{actual_version}");
         Err(Error::new(Kind::Protocol, context))
     }
 
+    /// Returns whether more frames follow for the same request.
     pub(crate) fn has_more(&self) -> bool {
         self.meta.header().has_more()
     }
 
-    /// The payload's bytes, not copied.
+    /// Returns the payload, without copying it.
     pub(crate) fn payload(&self) -> Bytes {
         self.frame.slice(self.meta.header().payload_at()..)
     }

@@ -8,28 +8,31 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Mutex;
 
-/// Small frames that wait together share a TLS record.
-const RECORD_BYTES: usize = 16 << 10;
+/// The size of the write buffer with TLS, so that small queued frames share one TLS record.
+const RECORD_BYTES/*>TLS_RECORD_BYTES*/: usize = 16 << 10;
 
+/// The two halves of a connected TCP or TLS stream.
 pub(crate) struct Socket {
     pub read: Box<dyn AsyncRead + Send + Unpin>,
     pub write: WriteHalf,
 }
 
+/// The writing half of a socket.
 pub(crate) enum WriteHalf {
-    /// Anybody may write to it without waiting.
+    /// A TCP stream, to which any thread may write without waiting.
     Plain(OwnedWriteHalf),
-    /// Only the link's task writes to it.
+    /// A TLS stream, to which only the link's writer task writes.
     Tls(Mutex<BufWriter<Box<dyn AsyncWrite + Send + Unpin>>>),
 }
 
-/// Why there is no socket.
-pub(crate) enum Failure {
+/// A failure to connect, in TCP or in the TLS handshake.
+pub(crate) enum Failure/*>SocketError*/ {
     Tcp(io::Error),
     Handshake(io::Error),
 }
 
 impl Socket {
+    /// Connects to `address` with `TCP_NODELAY`, and runs the TLS handshake if `tls` is given.
     pub(crate) async fn connect(address: &str, tls: Option<&Tls>) -> Result<Self, Failure> {
         let stream = TcpStream::connect(address).await.map_err(Failure::Tcp)?;
         stream.set_nodelay(true).map_err(Failure::Tcp)?;

@@ -1,4 +1,4 @@
-//! The name of a partition among those of many topics.
+//! Identifies a partition by topic name and index.
 
 use std::fmt;
 use std::sync::Arc;

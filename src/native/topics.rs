@@ -1,4 +1,4 @@
-//! What is known of topics.
+//! The metadata of topics and partitions.
 
 use corelog_base::{ColdSort, CoreId, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use corelog_wire::kafka::ErrorCode;
@@ -12,31 +12,33 @@ use crate::{Error, Kind};
 pub struct Topic {
     pub name: String,
     pub id: TopicId,
-    /// Ascending from 0.
+    /// The partitions, in index order from 0.
     pub partitions: Vec<Partition>,
+    /// The broker's error code for this topic, or 0.
     error: i16,
 }
 
-/// Who has a partition.
+/// A partition and its current leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Partition {
     pub index: PartitionIndex,
-    /// None while one is elected.
+    /// The leading node. `None` during an election.
     pub leader: Option<NodeId>,
     pub epoch: LeaderEpoch,
-    /// The core that owns it on the leader.
+    /// The core that owns the partition on the leading node.
     pub core: CoreId,
 }
 
-/// The node and the core that lead a partition.
+/// The node and the core that lead a partition or host a coordinator. Each has its own port.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Leader {
+pub(crate) struct Leader/*>LeaderCore*/ {
     pub node: NodeId,
     pub core: CoreId,
 }
 
 impl Partition {
-    pub(crate) fn led_by(&self) -> Result<Leader, Error> {
+    /// Returns the leading node and core, or `LEADER_NOT_AVAILABLE` if the partition is offline.
+    pub(crate) fn led_by/*>leader_core*/(&self) -> Result<Leader, Error> {
         let index = self.index;
         let core = self.core;
         let node = self.leader.ok_or_else(|| {
@@ -48,8 +50,9 @@ impl Partition {
 }
 
 impl Topic {
-    pub(crate) fn of(name: &str, id: [u8; 16], error: i16, told: &[ArchivedPartition]) -> Self {
-        let partitions = told.iter().map(|partition| Partition {
+    /// Converts a topic of a Metadata response, and sorts its partitions.
+    pub(crate) fn of/*>from_response*/(name: &str, id: [u8; 16], error: i16, archived: &[ArchivedPartition]) -> Self {
+        let partitions = archived.iter().map(|partition| Partition {
             index: PartitionIndex(partition.index.to_native()),
             leader: Some(NodeId(partition.leader.to_native())).filter(|node| node.0 >= 0),
             epoch: LeaderEpoch(partition.epoch.to_native()),
@@ -69,14 +72,17 @@ impl Topic {
         self.error != 0
     }
 
+    /// Checks that the topic has no error, and that its partitions are numbered from 0 without
+    /// gaps.
+    ///
     /// # Errors
-    /// The broker's own about this topic; `Protocol` for one without partitions.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    /// The broker's error for this topic. `Protocol` if there is a gap, or no partition.
+    pub(crate) fn check/*>validate*/(&self) -> Result<(), Error> {
         check(self.error, "", || format!("topic '{}'", self.name))?;
         let numbered = (0..).zip(&self.partitions);
-        let mut numbered = numbered.map(|(at, partition)| partition.index == PartitionIndex(at));
-        if self.partitions.is_empty() || numbered.any(|right| !right) {
-            let context = format!("topic '{}' has partitions that are not numbered", self.name);
+        let mut numbered = numbered.map(|(index, partition)| partition.index == PartitionIndex(index));
+        if self.partitions.is_empty() || numbered.any(|is_in_order| !is_in_order) {
+            let context = format!("topic '{}' has missing partitions in its metadata", self.name);
             return Err(Error::new(Kind::Protocol, context));
         }
         Ok(())
@@ -86,9 +92,8 @@ impl Topic {
         self.partitions.get(usize::try_from(index.0).ok()?)
     }
 
-    /// # Errors
-    /// `Invalid` if the topic has no such partition.
-    pub(crate) fn existing(&self, index: PartitionIndex) -> Result<&Partition, Error> {
+    /// Returns a partition, or an `Invalid` error if the topic doesn't have it.
+    pub(crate) fn existing/*>require_partition*/(&self, index: PartitionIndex) -> Result<&Partition, Error> {
         self.partition(index).ok_or_else(|| {
             let name = &self.name;
             let count = self.partitions.len();
@@ -97,8 +102,7 @@ impl Topic {
         })
     }
 
-    /// # Errors
-    /// There is no such partition, or it has no leader.
+    /// Returns a partition's leader, or an error if the partition doesn't exist or is offline.
     pub(crate) fn leader(&self, index: PartitionIndex) -> Result<Leader, Error> {
         self.existing(index)?.led_by()
     }

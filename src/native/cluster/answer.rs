@@ -1,4 +1,4 @@
-//! An answer to Metadata of either version, or a frame of a watch.
+//! Decodes a Metadata response of either version, or a frame of a metadata watch.
 
 use corelog_base::NodeId;
 use corelog_wire::native::{v1, v2};
@@ -10,24 +10,26 @@ use crate::error::check;
 use crate::reply::Reply;
 use crate::topics::Topic;
 
-pub(crate) struct Answer {
-    /// Empty in version 1, and in a frame of a watch if no node has changed.
+/// The nodes and topics of one Metadata response, or of one frame that a node has pushed.
+pub(crate) struct Answer/*>MetadataUpdate*/ {
+    /// The cluster's nodes. Empty in version 1, and in a pushed frame if no node has changed.
     pub(super) nodes: Vec<Listed>,
     pub topics: Vec<Told>,
 }
 
 impl Answer {
-    /// The caller has checked that this is a reply to Metadata. `address` is where it came from.
+    /// Decodes a reply that came from `address`. The caller has checked that it is a reply to
+    /// Metadata.
     ///
     /// # Errors
-    /// The broker's refusal of the whole request.
-    pub(crate) fn of(reply: &Reply, address: &str) -> Result<Self, Error> {
-        let context = || format!("ask {address} for metadata");
+    /// If the broker has rejected the whole request.
+    pub(crate) fn of/*>decode*/(reply: &Reply, address: &str) -> Result<Self, Error> {
+        let context = || format!("request metadata from {address}");
         if reply.meta.header().version == 1 {
             let response = reply.meta.read::<v1::MetadataResponse>()?;
             check(response.error.to_native(), &response.message, context)?;
-            let topics = response.topics.iter().map(|told| Told {
-                topic: Topic::of(&told.name, told.id, told.error.into(), &told.partitions),
+            let topics = response.topics.iter().map(|topic| Told {
+                topic: Topic::of(&topic.name, topic.id, topic.error.into(), &topic.partitions),
                 generation: None,
                 is_whole: true,
             });
@@ -38,10 +40,10 @@ impl Answer {
         }
         let response = reply.meta.read::<v2::MetadataResponse>()?;
         check(response.error.to_native(), &response.message, context)?;
-        let topics = response.topics.iter().map(|told| Told {
-            topic: Topic::of(&told.name, told.id, told.error.into(), &told.partitions),
-            generation: Some(told.generation.to_native()),
-            is_whole: u32::try_from(told.partitions.len()) == Ok(told.partition_count.into()),
+        let topics = response.topics.iter().map(|topic| Told {
+            topic: Topic::of(&topic.name, topic.id, topic.error.into(), &topic.partitions),
+            generation: Some(topic.generation.to_native()),
+            is_whole: u32::try_from(topic.partitions.len()) == Ok(topic.partition_count.into()),
         });
         Ok(Self {
             nodes: response.nodes.iter().map(listed).collect(),
@@ -50,13 +52,15 @@ impl Answer {
     }
 }
 
-fn listed(node: &v2::ArchivedNode) -> Listed {
-    let first = node.port.to_native();
-    let ports = (first..=u16::MAX).take(node.cores.to_native().into());
+/// Converts a node of a Metadata response, and computes the port of each of its cores.
+fn listed/*>decode_node*/(node: &v2::ArchivedNode) -> Listed {
+    // Core i listens on the first port plus i. Port 0 means that there is no native listener.
+    let first_port = node.port.to_native();
+    let ports = (first_port..=u16::MAX).take(node.cores.to_native().into());
     Listed {
         id: NodeId(node.id.to_native()),
         host: node.host.as_str().to_owned(),
-        ports: ports.filter(|_| first > 0).collect(),
+        ports: ports.filter(|_| first_port > 0).collect(),
         is_up: node.is_up,
     }
 }

@@ -1,15 +1,16 @@
-//! What a client knows of its cluster, and how it stays up to date.
+//! A client's view of its cluster, and how that view stays up to date.
 //!
-//! Up to three nodes push their changes (`watcher.rs`). `routes.rs` merges what they say of the topics that producers and
-//! consumers follow, and `nodes.rs` what they say of each other. A broker from before 0.2.0 pushes nothing, so it is asked
-//! after each failure.
+//! Up to three nodes push their changes (`watcher.rs`). `routes.rs` merges their reports on the
+//! topics that producers and consumers watch, and `nodes.rs` their reports on each other. A broker
+//! older than 0.2.0 pushes nothing, so the client requests metadata after each failure.
 //!
-//! Nothing here decides whether a record is written or read twice. A wrong route costs a refusal and another try.
+//! Nothing here decides whether a record is written or read twice. A wrong route only costs an
+//! error response and a retry.
 
-mod answer;
+mod answer/*>metadata_update*/;
 #[allow(clippy::module_inception)]
 mod cluster;
-mod front;
+mod front/*>home*/;
 mod nodes;
 mod pool;
 mod routes;

@@ -9,33 +9,39 @@ use crate::hello::Hello;
 use crate::topics::Leader;
 use crate::{Error, Kind};
 
-/// A node in another one's list.
-pub(super) struct Listed {
+/// A node as a Metadata response lists it.
+pub(super) struct Listed/*>ListedNode*/ {
     pub id: NodeId,
     pub host: String,
-    /// One per core; none without a native listener.
+    /// The port of each core. Empty if the node has no native listener.
     pub ports: Vec<u16>,
+    /// Whether the responding node considers this node up.
     pub is_up: bool,
 }
 
+/// The addresses of the cluster's nodes, and the nodes' reports on which of them are down.
 #[derive(Default)]
-pub(super) struct Nodes {
-    /// From lists, and from the Hello of each connection. A node stays, because a list without it may be an old one.
-    all: BTreeMap<NodeId, Listener>,
-    /// Those of the last list. None as long as only nodes from before 0.2.0 have answered.
+pub(super) struct Nodes/*>NodeTable*/ {
+    /// Each node's address, from Metadata and from the Hello of each connection. Entries are never
+    /// removed, because a list that lacks a node may be outdated.
+    all/*>listeners*/: BTreeMap<NodeId, Listener>,
+    /// The nodes of the latest Metadata response. `None` while only nodes older than 0.2.0 have
+    /// responded.
     members: Option<BTreeSet<NodeId>>,
-    /// For each node that pushes to this client: the nodes that it says are down.
-    reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    /// The nodes that are down, according to each node that pushes to this client.
+    reports/*>down_reports*/: BTreeMap<NodeId, BTreeSet<NodeId>>,
 }
 
-struct Listener {
+/// The host of a node's native listener, and the port of each core.
+struct Listener/*>ListenerAddress*/ {
     host: String,
     ports: Vec<u16>,
 }
 
 impl Nodes {
-    /// A node has said where it listens, on a connection to `address`.
-    pub(super) fn meet(&mut self, hello: &Hello, address: &str) {
+    /// Records a node's host and ports from its Hello. If that names no host, the host of `address`
+    /// is used.
+    pub(super) fn meet/*>record_hello*/(&mut self, hello: &Hello, address: &str) {
         let host = match hello.host.as_str() {
             "" => address.rsplit_once(':').map_or(address, |(host, _)| host),
             host => host,
@@ -43,7 +49,8 @@ impl Nodes {
         self.put(hello.node, host, &hello.ports);
     }
 
-    pub(super) fn list(&mut self, nodes: &[Listed]) {
+    /// Replaces the set of members, and records their addresses. An empty list changes nothing.
+    pub(super) fn list/*>record_members*/(&mut self, nodes: &[Listed]) {
         if nodes.is_empty() {
             return;
         }
@@ -53,14 +60,14 @@ impl Nodes {
         self.members = Some(nodes.iter().map(|node| node.id).collect());
     }
 
-    fn put(&mut self, id: NodeId, host: &str, ports: &[u16]) {
+    fn put/*>set_address*/(&mut self, id: NodeId, host: &str, ports: &[u16]) {
         let host = host.trim_matches(['[', ']']).to_owned();
         let ports = ports.to_vec();
         self.all.insert(id, Listener { host, ports });
     }
 
-    /// A node has pushed its list.
-    pub(super) fn report(&mut self, from: NodeId, nodes: &[Listed]) {
+    /// Records which nodes are down according to the list that node `from` has pushed.
+    pub(super) fn report/*>record_down_report*/(&mut self, from: NodeId, nodes: &[Listed]) {
         if !nodes.is_empty() {
             let down = nodes.iter().filter(|node| !node.is_up);
             self.reports
@@ -68,73 +75,80 @@ impl Nodes {
         }
     }
 
-    /// A node pushes no more.
-    pub(super) fn forget_report(&mut self, from: NodeId) {
+    /// Discards the report of a node that no longer pushes.
+    pub(super) fn forget_report/*>remove_down_report*/(&mut self, from: NodeId) {
         self.reports.remove(&from);
     }
 
-    /// Whether any node pushes to this client.
-    pub(super) fn are_watched(&self) -> bool {
+    /// Returns whether any node pushes metadata to this client.
+    pub(super) fn are_watched/*>has_watches*/(&self) -> bool {
         !self.reports.is_empty()
     }
 
-    pub(super) fn are_listed(&self) -> bool {
+    /// Returns whether any response has listed the cluster's nodes.
+    pub(super) fn are_listed/*>has_member_list*/(&self) -> bool {
         self.members.is_some()
     }
 
-    /// The nodes that all others agree on. One alone may only have lost its link. A node that hangs has said last that
-    /// it is up, so its own word doesn't count.
-    pub(super) fn down(&self) -> BTreeSet<NodeId> {
+    /// Returns the nodes that all other reporting nodes consider down.
+    ///
+    /// A single reporter may only have lost its own link. A node's report on itself is ignored,
+    /// because a hung node last reported that it is up.
+    pub(super) fn down/*>down_nodes*/(&self) -> BTreeSet<NodeId> {
         let is_agreed = |node: &NodeId| {
             let mut others = self.reports.iter().filter(|(from, _)| *from != node);
             others.all(|(_, down)| down.contains(node))
         };
-        let named = self.reports.values().flatten().copied();
-        named.filter(is_agreed).collect()
+        let suspects = self.reports.values().flatten().copied();
+        suspects.filter(is_agreed).collect()
     }
 
-    /// The members that have a native listener and are not down.
-    pub(super) fn usable(&self) -> Vec<NodeId> {
+    /// Returns the members that have a native listener and are not down.
+    pub(super) fn usable/*>usable_nodes*/(&self) -> Vec<NodeId> {
         let down = self.down();
-        let is_member = |id| self.members.as_ref().is_none_or(|all| all.contains(id));
-        let all = self.all.iter().filter(|(_, at)| !at.ports.is_empty());
-        let all = all.filter(|(id, _)| is_member(id) && !down.contains(id));
-        all.map(|(id, _)| *id).collect()
+        let is_member = |id| self.members.as_ref().is_none_or(|members| members.contains(id));
+        let nodes = self.all.iter().filter(|(_, listener)| !listener.ports.is_empty());
+        let nodes = nodes.filter(|(id, _)| is_member(id) && !down.contains(id));
+        nodes.map(|(id, _)| *id).collect()
     }
 
-    /// Of each core of a node.
+    /// Returns `HOST:PORT` for each core of `node`. Empty if the node is unknown.
     pub(super) fn addresses(&self, node: NodeId) -> Vec<String> {
-        let at = self.all.get(&node).into_iter();
-        let each = at.flat_map(|at| at.ports.iter().map(|port| address(&at.host, *port)));
-        each.collect()
+        let listener = self.all.get(&node).into_iter();
+        let addresses = listener.flat_map(|listener| listener.ports.iter().map(|port| address(&listener.host, *port)));
+        addresses.collect()
     }
 
+    /// Returns `HOST:PORT` of one core of a node.
+    ///
     /// # Errors
-    /// It is not known. That may pass: the node may be restarted with a listener, or be upgraded.
+    /// If the address is not known. The error is retriable: the node may be restarted with a
+    /// listener, or be upgraded.
     pub(super) fn address(&self, Leader { node, core }: Leader) -> Result<String, Error> {
-        let why = match self.all.get(&node) {
-            Some(at) if at.ports.is_empty() => {
+        let context = match self.all.get(&node) {
+            Some(listener) if listener.ports.is_empty() => {
                 format!("node {node} has no native listener: set native.listen there")
             }
-            Some(at) => match at.ports.get(usize::from(core.0)) {
-                Some(port) => return Ok(address(&at.host, *port)),
+            Some(listener) => match listener.ports.get(usize::from(core.0)) {
+                Some(port) => return Ok(address(&listener.host, *port)),
                 // The route is older than the node's last start.
                 None => format!("core {core} of node {node} has no port"),
             },
             None if self.are_listed() => format!("the address of node {node} is not known yet"),
             None => format!(
-                "the address of node {node} is not known: brokers before 0.2.0 don't tell it, \
+                "the address of node {node} is not known: brokers before 0.2.0 don't report it, \
                  so give every node as a bootstrap address"
             ),
         };
         Err(Error::new(
             Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE),
-            why,
+            context,
         ))
     }
 }
 
-fn address(host: &str, port: u16) -> String {
+/// Formats `HOST:PORT`, with brackets around an IPv6 host.
+fn address/*>format_address*/(host: &str, port: u16) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")
     } else {
@@ -148,24 +162,24 @@ mod tests {
 
     use super::*;
 
-    /// Nodes 1 to 3. Node 3 has no native listener.
-    fn list(down: &[i32]) -> Vec<Listed> {
-        let each = [
+    /// Returns nodes 1 to 3. Node 3 has no native listener.
+    fn list/*>node_list*/(down: &[i32]) -> Vec<Listed> {
+        let nodes = [
             (1, "a", vec![10, 11]),
             (2, "[::1]", vec![20]),
             (3, "", vec![]),
         ];
-        let each = each.map(|(id, host, ports)| Listed {
+        let nodes = nodes.map(|(id, host, ports)| Listed {
             id: NodeId(id),
             host: host.into(),
             ports,
             is_up: !down.contains(&id),
         });
-        each.into()
+        nodes.into()
     }
 
     #[test]
-    fn a_node_is_down_once_all_others_say_so() {
+    fn a_node_is_down_once_all_others_say_so/*>a_node_is_down_once_all_others_report_it*/() {
         let mut nodes = Nodes::default();
         nodes.list(&list(&[]));
         (1..=3).for_each(|from| nodes.report(NodeId(from), &list(&[])));
@@ -181,14 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_is_missing_says_why() {
+    fn an_address_that_is_missing_says_why/*>a_missing_address_is_reported_with_its_reason*/() {
         let check = |nodes: &Nodes, node, core, expected: &str| {
             let node = NodeId(node);
             let core = CoreId(core);
-            let told = nodes.address(Leader { node, core });
-            assert!(told.as_ref().err().is_none_or(Error::is_retriable));
-            let told = told.unwrap_or_else(|error| error.context);
-            assert!(told.contains(expected), "{told}");
+            let outcome = nodes.address(Leader { node, core });
+            assert!(outcome.as_ref().err().is_none_or(Error::is_retriable));
+            let outcome = outcome.unwrap_or_else(|error| error.context);
+            assert!(outcome.contains(expected), "{outcome}");
         };
         let mut nodes = Nodes::default();
         check(&nodes, 1, 0, "give every node as a bootstrap address");

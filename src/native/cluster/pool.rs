@@ -1,4 +1,4 @@
-//! One connection to each core that leads, made when it is first needed.
+//! One shared connection per core, opened on first use.
 
 use std::sync::Arc;
 
@@ -11,40 +11,44 @@ use crate::Error;
 use crate::connection::Connection;
 use crate::topics::Leader;
 
-/// Producers and consumers have connections of their own, so that an answer waits behind no other's.
+/// The connections that short calls share, one per core. Producers and consumers have their own, so
+/// that their responses don't queue behind each other.
 #[derive(Clone, Default)]
-pub(crate) struct Pool(Arc<corelog_connect::Pool<Leader, Connection, Error>>);
+pub(crate) struct Pool/*>ConnectionPool*/(Arc<corelog_connect::Pool<Leader, Connection, Error>>);
 
 impl Pool {
+    /// Returns the connection to `leader`. Opens a new one if it has closed or the core's address
+    /// has changed.
     pub(crate) async fn get(&self, cluster: &Cluster, leader: Leader) -> Result<Connection, Error> {
-        // A core's port may be another after a restart: then the old address is left behind.
-        let is_usable = |open: &Connection| {
-            !open.is_ended()
+        // A core may have another port after a restart. The old connection is then replaced.
+        let is_usable = |connection: &Connection| {
+            !connection.is_ended()
                 && cluster
                     .address(leader)
-                    .is_ok_and(|now| now == open.address())
+                    .is_ok_and(|address| address == connection.address())
         };
         let slot = self.0.slot(leader);
         slot.get(is_usable, || cluster.open(leader)).await
     }
 
-    /// To the first node that answers and has this API. All are tried at once, because one may hang.
-    pub(crate) async fn any_with(&self, cluster: &Arc<Cluster>, api: Api) -> Option<Connection> {
-        let mut tries = JoinSet::new();
+    /// Returns a connection to the first node that responds and supports `api`. All nodes are tried
+    /// concurrently, because one may hang.
+    pub(crate) async fn any_with/*>any_supporting*/(&self, cluster: &Arc<Cluster>, api: Api) -> Option<Connection> {
+        let mut attempts = JoinSet::new();
         for target in cluster.homes() {
             if let Target::Node(node) = target {
                 let pool = self.clone();
                 let shared = Arc::clone(cluster);
                 let core = CoreId(0);
-                let open = async move { pool.get(&shared, Leader { node, core }).await };
-                tries.spawn_on(open, &cluster.runtime);
+                let attempt = async move { pool.get(&shared, Leader { node, core }).await };
+                attempts.spawn_on(attempt, &cluster.runtime);
             }
         }
-        while let Some(tried) = tries.join_next().await {
-            if let Ok(Ok(open)) = tried
-                && open.hello().version(api).is_ok()
+        while let Some(finished) = attempts.join_next().await {
+            if let Ok(Ok(connection)) = finished
+                && connection.hello().version(api).is_ok()
             {
-                return Some(open);
+                return Some(connection);
             }
         }
         None

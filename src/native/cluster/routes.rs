@@ -1,7 +1,8 @@
-//! The leaders of the topics that are followed, merged from what several nodes say. No I/O.
+//! The partition leaders of the watched topics, merged from the reports of several nodes. No I/O.
 //!
-//! Any node may be behind, so a topic never gives way to one that was created before it, nor a leader to one of an older
-//! epoch. "No leader" replaces no leader's name: the node that says so may be cut off.
+//! Any node may lag. So a topic is never replaced by one that was created earlier, nor a leader by
+//! one with an older epoch. A report of "no leader" never replaces a known leader, because the
+//! reporting node may be cut off.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,47 +12,55 @@ use tokio::time::Instant;
 
 use crate::topics::{Partition, Topic};
 
-/// While nodes push, a failure must last this long before a node is asked. Asking is only the way out if pushes fail.
+/// How long the client waits for a push after a failure, before it requests metadata. The request
+/// is only a fallback for failing pushes.
 const PUSH_WAIT: Duration = Duration::from_secs(1);
 
-/// What one node says of a topic.
+/// A topic's metadata as one node has reported it.
 #[derive(Clone, Debug)]
-pub(crate) struct Told {
+pub(crate) struct Told/*>TopicMetadata*/ {
     pub topic: Topic,
-    /// Higher for a topic that was created later. None from a broker before 0.2.0.
+    /// Orders topics of the same name: higher if created later. `None` from a broker older than
+    /// 0.2.0.
     pub(super) generation: Option<u64>,
-    /// It has all partitions, and not only those that have changed.
-    pub(super) is_whole: bool,
+    /// Whether all partitions are listed, and not only those that have changed.
+    pub(super) is_whole/*>is_complete*/: bool,
 }
 
+/// The current partition leaders of each watched topic, by topic name.
 #[derive(Default)]
-pub(super) struct Routes {
+pub(super) struct Routes/*>RouteTable*/ {
     topics: BTreeMap<String, Entry>,
-    /// Rises when a topic is added or removed.
+    /// A counter that increases when a topic is added or removed.
     revision: u64,
 }
 
-struct Entry {
-    followers: usize,
+/// The merged routes of one watched topic, and the state of their refresh.
+struct Entry/*>TopicRoutes*/ {
+    /// The number of handles that watch this topic. The entry is removed at 0.
+    followers/*>handle_count*/: usize,
+    /// Holds the current routes, and publishes each change to the handles.
     topic: watch::Sender<Topic>,
+    /// The creation order of the current topic. See [`Told::generation`].
     generation: Option<u64>,
-    /// A node keeps it up to date. Otherwise the next answer counts whatever its epochs: all nodes may have been restored
-    /// from a backup meanwhile.
+    /// Whether a node pushes this topic's changes. If not, the next response is accepted whatever
+    /// its epochs, because all nodes may have been restored from a backup meanwhile.
     is_pushed: bool,
-    /// After a failure: from when on a node may be asked.
-    ask_from: Option<Instant>,
+    /// The earliest time at which to request metadata. It is set after a failure.
+    ask_from/*>refresh_after*/: Option<Instant>,
 }
 
 impl Routes {
-    /// `told` is whole, and has no error.
-    pub(super) fn follow(&mut self, told: &Told) -> watch::Receiver<Topic> {
-        let entry = self.topics.entry(told.topic.name.clone());
+    /// Registers a handle for a topic, and returns the receiver of its routes. `metadata` must be
+    /// complete, and have no error.
+    pub(super) fn follow/*>watch_topic*/(&mut self, metadata: &Told) -> watch::Receiver<Topic> {
+        let entry = self.topics.entry(metadata.topic.name.clone());
         let entry = entry.or_insert_with(|| {
             self.revision += 1;
             Entry {
                 followers: 0,
-                topic: watch::Sender::new(told.topic.clone()),
-                generation: told.generation,
+                topic: watch::Sender::new(metadata.topic.clone()),
+                generation: metadata.generation,
                 is_pushed: false,
                 ask_from: None,
             }
@@ -60,14 +69,15 @@ impl Routes {
         entry.topic.subscribe()
     }
 
-    /// The topic is followed already.
-    pub(super) fn add_follower(&mut self, name: &str) {
+    /// Counts one more handle for a topic that is already watched.
+    pub(super) fn add_follower/*>add_handle*/(&mut self, name: &str) {
         if let Some(entry) = self.topics.get_mut(name) {
             entry.followers += 1;
         }
     }
 
-    pub(super) fn unfollow(&mut self, name: &str) {
+    /// Counts one handle less, and stops watching the topic after the last one.
+    pub(super) fn unfollow/*>remove_handle*/(&mut self, name: &str) {
         let Some(entry) = self.topics.get_mut(name) else {
             return;
         };
@@ -82,40 +92,48 @@ impl Routes {
         self.revision
     }
 
-    pub(super) fn names(&self) -> Vec<String> {
+    pub(super) fn names/*>topic_names*/(&self) -> Vec<String> {
         self.topics.keys().cloned().collect()
     }
 
-    pub(super) fn hear_answer(&mut self, told: &Told) {
-        if let Some(entry) = self.topics.get_mut(&told.topic.name) {
-            entry.merge(told);
+    /// Merges a topic of a Metadata response, if that topic is watched.
+    pub(super) fn hear_answer/*>apply_response*/(&mut self, metadata: &Told) {
+        if let Some(entry) = self.topics.get_mut(&metadata.topic.name) {
+            entry.merge(metadata);
         }
     }
 
-    pub(super) fn hear_push(&mut self, told: &Told, now: Instant) {
-        if let Some(entry) = self.topics.get_mut(&told.topic.name) {
-            entry.merge(told);
-            entry.is_pushed |= told.is_whole && !told.topic.has_error();
-            // Only the answer to a question tells the caller why the topic is gone.
-            entry.ask_from = told.topic.has_error().then_some(now);
+    /// Merges a pushed topic, if it is watched. After a complete push, the topic counts as kept up
+    /// to date by pushes.
+    pub(super) fn hear_push/*>apply_push*/(&mut self, metadata: &Told, now: Instant) {
+        if let Some(entry) = self.topics.get_mut(&metadata.topic.name) {
+            entry.merge(metadata);
+            entry.is_pushed |= metadata.is_whole && !metadata.topic.has_error();
+            // Allow a request at once: only its response gives the caller the topic's error.
+            entry.ask_from = metadata.topic.has_error().then_some(now);
         }
     }
 
-    /// No node pushes any more.
-    pub(super) fn lose_pushes(&mut self) {
+    /// Records that no node pushes updates any more, so that each failure triggers a Metadata
+    /// request.
+    pub(super) fn lose_pushes/*>mark_unpushed*/(&mut self) {
         let entries = self.topics.values_mut();
         entries.for_each(|entry| entry.is_pushed = false);
     }
 
-    /// Another cluster answers now, whose topics have other generations.
-    pub(super) fn change_cluster(&mut self) {
+    /// Forgets the generations and the push state, because the client has switched to another
+    /// cluster.
+    pub(super) fn change_cluster/*>reset_for_new_cluster*/(&mut self) {
         self.lose_pushes();
         let entries = self.topics.values_mut();
         entries.for_each(|entry| entry.generation = None);
     }
 
-    /// A follower doubts a topic's routes. Whether a node is to be asked now.
-    pub(super) fn must_ask(&mut self, name: &str, now: Instant) -> bool {
+    /// Returns whether a caller that suspects stale routes should request metadata now.
+    ///
+    /// Without pushes, it always should. With pushes, the first call starts a wait of
+    /// [`PUSH_WAIT`], and one request is allowed per such wait.
+    pub(super) fn must_ask/*>should_refresh*/(&mut self, name: &str, now: Instant) -> bool {
         let Some(entry) = self.topics.get_mut(name).filter(|entry| entry.is_pushed) else {
             return true;
         };
@@ -128,58 +146,63 @@ impl Routes {
 }
 
 impl Entry {
-    /// Followers are woken only if something has changed.
-    fn merge(&mut self, told: &Told) {
-        if told.topic.has_error() {
+    /// Merges one node's report into the routes. The handles are notified only if something has
+    /// changed.
+    fn merge(&mut self, metadata: &Told) {
+        if metadata.topic.has_error() {
             return;
         }
-        if told.topic.id != self.topic.borrow().id {
-            return self.replace(told);
+        if metadata.topic.id != self.topic.borrow().id {
+            return self.replace(metadata);
         }
-        self.generation = self.generation.or(told.generation);
-        self.topic.send_if_modified(|known| {
-            let each = told.topic.partitions.iter();
-            let changed = each.filter(|told| merge_partition(known, **told, self.is_pushed));
+        self.generation = self.generation.or(metadata.generation);
+        self.topic.send_if_modified(|current| {
+            let partitions = metadata.topic.partitions.iter();
+            let changed = partitions.filter(|reported| merge_partition(current, **reported, self.is_pushed));
+            // `count` visits every partition, whereas `any` would stop merging at the first change.
             changed.count() > 0
         });
     }
 
-    /// The name belongs to another topic, or did so before.
-    fn replace(&mut self, told: &Told) {
-        let is_newer = match (told.generation, self.generation) {
+    /// Replaces the topic by one with the same name and another id, if that one is newer, complete
+    /// and valid.
+    fn replace/*>replace_if_newer*/(&mut self, metadata: &Told) {
+        let is_newer = match (metadata.generation, self.generation) {
             // Two topics have the same generation only if the cluster was restored from a backup in between.
-            (Some(told), Some(known)) => told >= known,
+            (Some(reported), Some(current)) => reported >= current,
             (None, _) => !self.is_pushed,
             (Some(_), None) => true,
         };
-        if is_newer && told.is_whole && told.topic.check().is_ok() {
-            self.generation = told.generation;
-            self.topic.send_replace(told.topic.clone());
+        if is_newer && metadata.is_whole && metadata.topic.check().is_ok() {
+            self.generation = metadata.generation;
+            self.topic.send_replace(metadata.topic.clone());
         }
     }
 }
 
-/// Whether it was news.
-fn merge_partition(topic: &mut Topic, told: Partition, keeps_newer: bool) -> bool {
-    let Ok(at) = usize::try_from(told.index.0) else {
+/// Merges one reported partition, and returns whether its route has changed. With `keeps_newer`, a
+/// leader of an older epoch is ignored.
+fn merge_partition(topic: &mut Topic, reported: Partition, keeps_newer: bool) -> bool {
+    let Ok(index) = usize::try_from(reported.index.0) else {
         return false;
     };
-    if at == topic.partitions.len() {
-        topic.partitions.push(told);
+    if index == topic.partitions.len() {
+        topic.partitions.push(reported);
         return true;
     }
-    let Some(known) = topic.partitions.get_mut(at) else {
+    let Some(current) = topic.partitions.get_mut(index) else {
         return false;
     };
-    if told.leader.is_none() {
+    if reported.leader.is_none() {
         if !keeps_newer {
-            // A restored cluster may answer before it has elected. The old epoch must not outrank the leader to come.
-            known.epoch = known.epoch.min(told.epoch);
+            // A restored cluster may respond before it has elected a leader. The epoch from before
+            // the restore must not outrank the coming leader's.
+            current.epoch = current.epoch.min(reported.epoch);
         }
         return false;
     }
-    let is_older = keeps_newer && known.leader.is_some() && told.epoch < known.epoch;
-    !is_older && std::mem::replace(known, told) != told
+    let is_older = keeps_newer && current.leader.is_some() && reported.epoch < current.epoch;
+    !is_older && std::mem::replace(current, reported) != reported
 }
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
-//! What a client believes when nodes disagree.
+//! Tests which routes a client keeps when nodes disagree.
 
 use corelog_base::{CoreId, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::*;
 
 /// A partition's index, leader and epoch. -1 is no leader.
-type Row = (i32, i32, i32);
+type Row/*>PartitionRow*/ = (i32, i32, i32);
 
-/// Its id is its generation.
-fn whole(generation: u8, rows: &[Row]) -> Told {
+/// Returns a report of all partitions of topic "t". The topic id is derived from `generation`.
+fn whole/*>complete*/(generation: u8, rows: &[Row]) -> Told {
     let mut topic = Topic::of("t", [generation; 16], 0, &[]);
     let partitions = rows.iter().map(|(index, leader, epoch)| Partition {
         index: PartitionIndex(*index),
@@ -24,27 +24,30 @@ fn whole(generation: u8, rows: &[Row]) -> Told {
     }
 }
 
-fn part(generation: u8, rows: &[Row]) -> Told {
+/// Returns a report of only the changed partitions.
+fn part/*>partial*/(generation: u8, rows: &[Row]) -> Told {
     Told {
         is_whole: false,
         ..whole(generation, rows)
     }
 }
 
-fn pushed(first: &Told) -> (Routes, watch::Receiver<Topic>) {
+/// Returns a table that watches the topic and has received `first` as a push.
+fn pushed/*>pushed_routes*/(first: &Told) -> (Routes, watch::Receiver<Topic>) {
     let mut routes = Routes::default();
     let topic = routes.follow(first);
     routes.hear_push(first, Instant::now());
     (routes, topic)
 }
 
-/// What followers know after a push, starting from node 1 in epoch 5. None if they are not woken.
+/// Checks the routes after a push, starting from leader 1 in epoch 5. `expected` is `None` if the
+/// handles must not be notified.
 #[track_caller]
-fn check(told: &Told, expected: Option<Told>) {
+fn check(metadata: &Told, expected: Option<Told>) {
     let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
-    routes.hear_push(told, Instant::now());
-    let known = topic.has_changed().unwrap().then(|| topic.borrow().clone());
-    assert_eq!(known, expected.map(|told| told.topic));
+    routes.hear_push(metadata, Instant::now());
+    let current = topic.has_changed().unwrap().then(|| topic.borrow().clone());
+    assert_eq!(current, expected.map(|metadata| metadata.topic));
 }
 
 #[test]
@@ -106,13 +109,13 @@ fn a_restored_cluster_may_give_a_generation_again() {
 }
 
 #[test]
-fn nobody_is_asked_while_pushes_may_come() {
+fn nobody_is_asked_while_pushes_may_come/*>no_metadata_is_requested_while_pushes_may_come*/() {
     let first = whole(2, &[(0, 1, 5)]);
     let (mut routes, _topic) = pushed(&first);
     let now = Instant::now();
-    let asks = [0, 999, 1000, 1001, 2000];
-    let asks = asks.map(|ms| routes.must_ask("t", now + Duration::from_millis(ms)));
-    assert_eq!(asks, [false, false, true, false, true]);
+    let times_ms = [0, 999, 1000, 1001, 2000];
+    let refreshes = times_ms.map(|ms| routes.must_ask("t", now + Duration::from_millis(ms)));
+    assert_eq!(refreshes, [false, false, true, false, true]);
     let gone = Told {
         topic: Topic::of("t", [0; 16], 3, &[]),
         ..first

@@ -1,4 +1,5 @@
-//! Keeps watches open at a few nodes, which push the changes of nodes and of the followed topics.
+//! Keeps metadata watches open on a few nodes, which push the changes of nodes and of watched
+//! topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -18,22 +19,24 @@ use super::front::Front;
 use crate::connection::Connection;
 use crate::{Error, Kind};
 
-/// If one node hangs, two are left to agree on that.
+/// The maximum number of nodes that push to one client. If one of three hangs, two are left to
+/// agree that it is down.
 const WATCHES_MAX: usize = 3;
 /// The longest pause before a node that has failed is tried again.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The pause after an answer that only a restart can change: the node is too old, or refuses the login.
-const LONG_PAUSE: Duration = Duration::from_secs(30);
-/// A watch is replaced when the followed topics change, but lives this long at least. A program that makes a thousand
-/// producers would otherwise be told the first topic a thousand times.
+const PAUSE_MAX/*>RETRY_PAUSE_MAX*/: Duration = Duration::from_secs(5);
+/// The pause after an outcome that only a restart can change: the node is too old, or refuses the
+/// login.
+const LONG_PAUSE/*>PERMANENT_ERROR_PAUSE*/: Duration = Duration::from_secs(30);
+/// The minimum time before a watch is replaced because the set of topics has changed. A program
+/// that builds a thousand producers would otherwise receive the first topic a thousand times.
 const WATCH_LIFE_MIN: Duration = Duration::from_millis(10);
 
-/// The task ends when this is dropped.
-pub(crate) struct Watchers(AbortHandle);
+/// The handle of the task that keeps the metadata watches open. Dropping it aborts the task.
+pub(crate) struct Watchers/*>MetadataWatcher*/(AbortHandle);
 
 impl Watchers {
-    pub(crate) fn start(front: &Front) -> Self {
-        let task = front.cluster.runtime.spawn(run(front.clone()));
+    pub(crate) fn start(home: &Front) -> Self {
+        let task = home.cluster.runtime.spawn(run(home.clone()));
         Self(task.abort_handle())
     }
 }
@@ -44,86 +47,93 @@ impl Drop for Watchers {
     }
 }
 
-async fn run(front: Front) {
-    let cluster = &front.cluster;
+/// Keeps watches running on up to [`WATCHES_MAX`] nodes, and retries each ended watch after a
+/// pause. Never returns.
+async fn run/*>maintain_watches*/(home: Front) {
+    let cluster = &home.cluster;
     let mut changes = cluster.changes();
-    let mut visits = JoinSet::new();
+    let mut attempts = JoinSet::new();
     let mut running: BTreeSet<Target> = BTreeSet::new();
-    let mut resting: BTreeMap<Target, (Pauses, Instant)> = BTreeMap::new();
+    let mut paused: BTreeMap<Target, (Pauses, Instant)> = BTreeMap::new();
     loop {
-        let sources = cluster.sources();
+        let candidates = cluster.sources();
         let now = Instant::now();
-        // A node that was down is tried at once when it is back.
-        resting.retain(|target, _| sources.contains(target));
-        for target in sources {
+        // Forget the pause of a node that is down, so that it is tried as soon as it is back.
+        paused.retain(|target, _| candidates.contains(target));
+        for target in candidates {
             let watches = running.iter().filter(|t| matches!(t, Target::Node(_)));
-            let has_room = matches!(target, Target::Bootstrap(_)) || watches.count() < WATCHES_MAX;
-            let rests = resting.get(&target).is_some_and(|(_, until)| *until > now);
-            if has_room && !rests && running.insert(target.clone()) {
-                visits.spawn(visit(front.clone(), target));
+            let may_start = matches!(target, Target::Bootstrap(_)) || watches.count() < WATCHES_MAX;
+            let is_paused = paused.get(&target).is_some_and(|(_, until)| *until > now);
+            if may_start && !is_paused && running.insert(target.clone()) {
+                attempts.spawn(visit(home.clone(), target));
             }
         }
-        let next = resting.values().map(|(_, until)| *until);
-        let next = next.filter(|until| *until > now).min();
+        let next_retry = paused.values().map(|(_, until)| *until);
+        let next_retry = next_retry.filter(|until| *until > now).min();
         tokio::select! {
-            Some(Ok(Visit { target, began, is_passing })) = visits.join_next() => {
+            Some(Ok(Visit { target, began: started_at, is_passing: is_retriable })) = attempts.join_next() => {
                 running.remove(&target);
-                let fresh = || Pauses::new(cluster.options.backoff_min, PAUSE_MAX, entropy());
-                let last = resting.remove(&target).filter(|_| began.elapsed() < PAUSE_MAX);
-                let mut pauses = last.map_or_else(fresh, |(pauses, _)| pauses);
-                let pause = if is_passing { pauses.draw() } else { LONG_PAUSE };
-                resting.insert(target, (pauses, Instant::now() + pause));
+                let new_pauses = || Pauses::new(cluster.options.backoff_min, PAUSE_MAX, entropy());
+                // After a watch that lasted a while, the back-off starts again from its minimum.
+                let last = paused.remove(&target).filter(|_| started_at.elapsed() < PAUSE_MAX);
+                let mut pauses = last.map_or_else(new_pauses, |(pauses, _)| pauses);
+                let pause = if is_retriable { pauses.draw() } else { LONG_PAUSE };
+                paused.insert(target, (pauses, Instant::now() + pause));
             }
             _ = changes.changed() => {}
-            () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
+            () = sleep_until(next_retry.unwrap_or(now)), if next_retry.is_some() => {}
         }
     }
 }
 
-/// A watch, or a greeting, that has ended.
-struct Visit {
+/// The outcome of a watch on a node, or of a Hello to a bootstrap address.
+struct Visit/*>EndedWatch*/ {
     target: Target,
-    began: Instant,
-    /// Another try may soon end otherwise.
-    is_passing: bool,
+    began/*>started_at*/: Instant,
+    /// Whether it ended with a transient error, so that an early retry may succeed.
+    is_passing/*>is_retriable*/: bool,
 }
 
-async fn visit(front: Front, target: Target) -> Visit {
-    let cluster = &front.cluster;
-    let began = Instant::now();
+/// Watches a node until that fails. For a bootstrap address, only connects to learn which node
+/// listens there.
+async fn visit/*>watch_target*/(home: Front, target: Target) -> Visit {
+    let cluster = &home.cluster;
+    let started_at = Instant::now();
     let error = match &target {
-        Target::Node(node) => watch(&front, *node).await.err(),
+        Target::Node(node) => watch(&home, *node).await.err(),
         Target::Bootstrap(address) => {
             let opened = cluster.dial(address).await;
-            opened.map(|open| cluster.meet(&open)).err()
+            opened.map(|connection| cluster.meet(&connection)).err()
         }
     };
-    // A refusal for too many subscriptions passes once the broker has read the ends of the earlier ones.
-    let is_passing = |error: Error| error.is_retriable() || error.is_too_many_subscriptions();
+    // "Too many subscriptions" clears once the broker has read the earlier Unsubscribe requests.
+    let is_retriable = |error: Error| error.is_retriable() || error.is_too_many_subscriptions();
     Visit {
-        is_passing: error.is_some_and(is_passing),
+        is_passing: error.is_some_and(is_retriable),
         target,
-        began,
+        began: started_at,
     }
 }
 
-/// Ends a node's pushes, also if its task is aborted.
-struct Watch<'a> {
+/// A metadata watch on one node. Dropping it unsubscribes, so an aborted task cleans up too.
+struct Watch/*>NodeWatch*/<'a> {
     cluster: &'a Cluster,
     connection: Connection,
-    subscription: Option<u64>,
+    subscription/*>subscription_id*/: Option<u64>,
 }
 
-async fn watch(front: &Front, node: NodeId) -> Result<Infallible, Error> {
-    let connection = match front.to(node) {
+/// Applies a node's pushes until an error occurs, and subscribes again whenever the watched topics
+/// change.
+async fn watch/*>watch_node*/(home: &Front, node: NodeId) -> Result<Infallible, Error> {
+    let connection = match home.to(node) {
         Some(shared) => shared,
-        None => front.cluster.open_any(node).await?,
+        None => home.cluster.open_any(node).await?,
     };
     if connection.hello().version(Api::Metadata)? < 2 {
-        return Err(Error::new(Kind::Unsupported, "the broker pushes nothing"));
+        return Err(Error::new(Kind::Unsupported, "the broker is too old to push metadata"));
     }
     let mut watch = Watch {
-        cluster: &front.cluster,
+        cluster: &home.cluster,
         connection,
         subscription: None,
     };
@@ -133,7 +143,8 @@ async fn watch(front: &Front, node: NodeId) -> Result<Infallible, Error> {
 }
 
 impl Watch<'_> {
-    async fn until_topics_change(&mut self) -> Result<(), Error> {
+    /// Replaces the subscription, and applies its frames until the set of watched topics changes.
+    async fn until_topics_change/*>run_until_topics_change*/(&mut self) -> Result<(), Error> {
         let cluster = self.cluster;
         let connection = &self.connection;
         let mut changes = cluster.changes();
@@ -143,14 +154,14 @@ impl Watch<'_> {
             create: false,
             watch: true,
         };
-        if let Some(last) = self.subscription.take() {
-            connection.unsubscribe(last);
+        if let Some(previous) = self.subscription.take() {
+            connection.unsubscribe(previous);
         }
         // This task takes each frame at once, so the queue stays short.
-        let (report, mut frames) = unbounded_channel();
-        let asked = |correlation| encode(correlation, 0, &request, Vec::new());
-        let answers = Arc::new(move |frame| drop(report.send(frame)));
-        self.subscription = Some(connection.subscribe(asked, answers)?);
+        let (sender, mut frames) = unbounded_channel();
+        let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
+        let on_frame = Arc::new(move |frame| drop(sender.send(frame)));
+        self.subscription = Some(connection.subscribe(encode_request, on_frame)?);
         let mut outdated = std::pin::pin!(async {
             sleep(WATCH_LIFE_MIN).await;
             while cluster.followed_revision() == revision && changes.changed().await.is_ok() {}
@@ -163,8 +174,8 @@ impl Watch<'_> {
             let ended = || Error::new(Kind::Disconnected, "the broker has ended the watch");
             let reply = frame.ok_or_else(ended)??;
             reply.expect(Api::Metadata, 2)?;
-            let answer = Answer::of(&reply, connection.address())?;
-            cluster.hear_push(connection.hello().node, &answer);
+            let update = Answer::of(&reply, connection.address())?;
+            cluster.hear_push(connection.hello().node, &update);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Batches that have come and were not read yet.
+//! Record batches that were received and are not decoded yet.
 
 use std::collections::VecDeque;
 
@@ -11,34 +11,37 @@ use corelog_record::{
 use crate::topics::Leader;
 use crate::{Error, TopicPartition};
 
-/// A record that was read. Its bytes are shared with the frame that brought it.
+/// A consumed record. Its bytes are shared with the frame in which it arrived.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Consumed {
     pub partition: PartitionIndex,
     pub offset: Offset,
-    /// The producer's, or the broker's where the topic stamps the time of the append.
+    /// The producer's timestamp, or the broker's if the topic uses the log append time.
     pub timestamp: TimestampMs,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
+    /// The name and value of each header, in order.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// What one frame brought of one partition.
+/// The batches of one partition that arrived in one frame, and are not decoded yet.
 #[derive(Debug)]
-pub(super) struct Buffered {
-    pub at: TopicPartition,
-    /// Whose subscription gets the room back.
+pub(super) struct Buffered/*>BufferedBatches*/ {
+    pub at/*>topic_partition*/: TopicPartition,
+    /// The core whose subscription gets the credit back once these batches are consumed.
     pub leader: Leader,
+    /// The remaining batches, back to back.
     bytes: Bytes,
+    /// The aborted transactions, whose records are skipped.
     aborted: Aborted,
-    /// The room it takes until it is read.
-    pub held: u64,
+    /// The size as received, which counts against the consumer's buffer until all is consumed.
+    pub held/*>credit_bytes*/: u64,
 }
 
 impl Buffered {
-    pub(super) fn new(at: TopicPartition, leader: Leader, bytes: Bytes, aborted: Aborted) -> Self {
+    pub(super) fn new(topic_partition: TopicPartition, leader: Leader, bytes: Bytes, aborted: Aborted) -> Self {
         Self {
-            at,
+            at: topic_partition,
             leader,
             held: bytes.len() as u64,
             bytes,
@@ -46,11 +49,11 @@ impl Buffered {
         }
     }
 
-    /// The offset behind the last whole batch; none without one.
+    /// Returns the offset after the last complete batch, or `None` if there is no such batch.
     ///
     /// # Errors
-    /// If these are no batches.
-    pub(super) fn end(&self) -> Result<Option<Offset>, Error> {
+    /// If a batch header is malformed.
+    pub(super) fn end/*>end_offset*/(&self) -> Result<Option<Offset>, Error> {
         let mut end = None;
         for batch in batches(&self.bytes) {
             end = Some(batch?.0.next_offset());
@@ -58,13 +61,13 @@ impl Buffered {
         Ok(end)
     }
 
-    /// Adds the next batch's records from `from` on to `records`, and says where to go on; none once all were read. Only
-    /// one batch at a time is decompressed.
+    /// Appends the next batch's records from offset `from` on to `records`. Returns the next offset
+    /// to read, or `None` if no batch is left. Only one batch at a time is decompressed.
     ///
     /// # Errors
-    /// If the batch is corrupt, or decompresses to more than `decompressed_bytes_max`. It stays the next one, and
-    /// `records` may have a part of it.
-    pub(super) fn next(
+    /// If the batch is corrupt, or decompresses to more than `decompressed_bytes_max`. The batch is
+    /// then not consumed, and `records` may contain a part of it.
+    pub(super) fn next/*>decode_next_batch*/(
         &mut self,
         from: Offset,
         decompressed_bytes_max: usize,
@@ -77,7 +80,7 @@ impl Buffered {
         let batch = self.bytes.slice_ref(batch);
         verify(&batch)?;
         if self.hides(&header, &batch, decompressed_bytes_max)? || header.last_offset() < from {
-            // Marks, what was aborted, and what was read before.
+            // Skip transaction markers, aborted batches, and batches that were already consumed.
         } else {
             let section = owned_section(&batch, decompressed_bytes_max)?;
             for record in read_owned(&header, &section, from) {
@@ -96,11 +99,12 @@ impl Buffered {
         Ok(Some(header.next_offset().max(from)))
     }
 
-    /// Passes the markers and empty batches that come next, and says where to go on. A corrupt one stays.
-    pub(super) fn pass_markers(&mut self, mut from: Offset, bytes_max: usize) -> Offset {
-        let gives_nothing =
+    /// Skips the transaction markers and empty batches at the front, and returns the next offset to
+    /// read. Stops at a corrupt batch.
+    pub(super) fn pass_markers/*>skip_markers*/(&mut self, mut from: Offset, bytes_max: usize) -> Offset {
+        let has_no_records =
             |next: BatchHeader| next.attributes.is_control() || next.record_count == 0;
-        while BatchHeader::parse(&self.bytes).is_ok_and(gives_nothing)
+        while BatchHeader::parse(&self.bytes).is_ok_and(has_no_records)
             && let Ok(Some(next)) = self.next(from, bytes_max, &mut VecDeque::new())
         {
             from = next;
@@ -108,8 +112,9 @@ impl Buffered {
         from
     }
 
-    /// Whether no record of this batch is for the caller. Asked of every batch, in order.
-    fn hides(
+    /// Returns whether a batch is a control batch or belongs to an aborted transaction. Must be
+    /// called for every batch, in order.
+    fn hides/*>is_hidden*/(
         &mut self,
         header: &BatchHeader,
         batch: &Bytes,
@@ -119,11 +124,12 @@ impl Buffered {
             return Ok(self.aborted.hides(header, None));
         }
         let section = owned_section(batch, decompressed_bytes_max)?;
-        let mark = match RecordIter::new(header, &section).next() {
+        let marker_key = match RecordIter::new(header, &section).next() {
             Some(record) => record?.key,
             None => None,
         };
-        self.aborted.hides(header, mark);
+        // Called for its effect: an abort marker ends its producer's aborted range.
+        self.aborted.hides(header, marker_key);
         Ok(true)
     }
 }
@@ -137,9 +143,9 @@ mod tests {
         BatchBuilder, Codec, EndMarker, ProducerState, filler, stamp, without_records,
     };
 
-    /// Two producers in one log: the first one's transaction is aborted, the other's is not; then
-    /// the first goes on outside of it.
-    fn log() -> Bytes {
+    /// Returns a log of interleaved transactions. Producer 1 aborts, producer 2 commits, and then
+    /// producers 1 and 3 write more.
+    fn log/*>interleaved_log*/() -> Bytes {
         let data = |id, offset, transactional| {
             let mut builder = BatchBuilder::new(Codec::Lz4);
             builder.producer(ProducerState {
@@ -169,7 +175,7 @@ mod tests {
             stamp(&mut batch, Offset(offset), LeaderEpoch(1));
             batch
         };
-        let all = [
+        let log_batches = [
             data(1, 0, true),
             data(2, 2, true),
             marker(1, 4, false),
@@ -177,7 +183,7 @@ mod tests {
             data(1, 6, true),
             data(3, 8, false),
         ];
-        Bytes::from(all.concat())
+        Bytes::from(log_batches.concat())
     }
 
     fn buffered(bytes: Bytes, aborted: Vec<(Offset, ProducerId)>) -> Buffered {
@@ -191,24 +197,25 @@ mod tests {
         )
     }
 
+    /// Checks the offsets of the records that are decoded from offset `from` on.
     fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
         let mut buffered = buffered(log(), aborted);
         assert_eq!(buffered.end().unwrap(), Some(Offset(10)));
-        let mut found = VecDeque::new();
+        let mut decoded = VecDeque::new();
         let mut from = Offset(from);
-        while let Some(next) = buffered.next(from, 1 << 20, &mut found).unwrap() {
+        while let Some(next) = buffered.next(from, 1 << 20, &mut decoded).unwrap() {
             from = buffered.pass_markers(next, 1 << 20);
             assert!(![4, 5].contains(&from.0), "it rests on a marker");
         }
-        let found: Vec<i64> = found.iter().map(|record| record.offset.0).collect();
-        assert_eq!(found, expected);
+        let decoded: Vec<i64> = decoded.iter().map(|record| record.offset.0).collect();
+        assert_eq!(decoded, expected);
         assert_eq!(from, Offset(10));
     }
 
     #[test]
     fn no_consumer_rests_on_an_empty_marker_or_a_filler() {
-        let all = log();
-        let (_, marker) = batches(&all).nth(2).unwrap().unwrap();
+        let log_batches = log();
+        let (_, marker) = batches(&log_batches).nth(2).unwrap().unwrap();
         let empty = [without_records(marker).unwrap(), filler(Offset(5), 1 << 31)];
         let mut buffered = buffered(empty.concat().into(), Vec::new());
         assert_eq!(

@@ -1,4 +1,4 @@
-//! What a consumer is made from.
+//! The settings of consumers, and the builder of a single-topic consumer.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,30 @@ use super::state::State;
 use crate::offsets::{Isolation, Position};
 use crate::{Client, Error, Kind};
 
-/// Where to go on when the offset to read next does not exist: it was deleted, or lies behind the
-/// end.
+/// The policy for an offset that doesn't exist, because it was deleted or is beyond the log end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OutOfRange {
+    /// Continues at the log start offset.
     Earliest,
+    /// Continues at the end of the partition.
     Latest,
-    /// The error is told, and told again.
+    /// Returns the error, repeatedly, and keeps the position.
     Fail,
 }
 
 /// The settings that all kinds of consumers have.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Options {
+pub(crate) struct Options/*>ConsumerOptions*/ {
+    /// The starting point in partitions that have no stored offset.
     pub start: Position,
     pub out_of_range: OutOfRange,
     pub isolation: Isolation,
+    /// The limit of bytes that are received and not consumed, over all subscriptions.
     pub buffer_bytes: u64,
+    /// The limit of one batch's size after decompression.
     pub decompressed_bytes_max: usize,
-    /// Whether lookups honour the isolation, and a position passes the markers right behind a batch. A [`Consumer`] was
-    /// released with neither.
+    /// Whether offset lookups honour the isolation level, and a position skips the transaction
+    /// markers right after a batch. [`Consumer`] was released with neither.
     pub aligns_to_transactions: bool,
 }
 
@@ -43,13 +47,15 @@ impl Options {
         aligns_to_transactions: true,
     };
 
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    /// Returns an `Invalid` error if the buffer size is 0.
+    pub(crate) fn check/*>validate*/(&self) -> Result<(), Error> {
         match self.buffer_bytes {
-            0 => Err(Error::new(Kind::Invalid, "a buffer takes a byte or more")),
+            0 => Err(Error::new(Kind::Invalid, "`buffer_bytes` must be at least 1")),
             _ => Ok(()),
         }
     }
 
+    /// Returns the isolation level for ListOffsets requests.
     pub(crate) fn lookup_isolation(&self) -> Isolation {
         if self.aligns_to_transactions {
             self.isolation
@@ -59,7 +65,7 @@ impl Options {
     }
 }
 
-/// Bounds and habits of a [`Consumer`].
+/// The settings of a [`Consumer`].
 #[derive(Clone)]
 pub struct ConsumerBuilder {
     client: Client,
@@ -79,58 +85,60 @@ impl ConsumerBuilder {
         }
     }
 
-    /// Reads these partitions; all if not set, those that are added later included.
+    /// Reads only these partitions. By default all are read, including those that are added later.
     pub fn partitions(mut self, partitions: impl IntoIterator<Item = PartitionIndex>) -> Self {
         self.plan.scope = Scope::Chosen(partitions.into_iter().collect());
         self
     }
 
-    /// Where to begin; [`Position::Latest`] if not set. Partitions that are added later begin at
-    /// their first record.
+    /// Sets where to start; [`Position::Latest`] by default. Partitions that are added later start
+    /// at their first record.
     pub fn start(mut self, start: Position) -> Self {
         self.options.start = start;
         self
     }
 
-    /// Where to begin in some partitions, as an earlier [`Consumer::positions`] said.
+    /// Sets the start offsets of some partitions, such as those of an earlier
+    /// [`Consumer::positions`].
     pub fn positions(mut self, positions: BTreeMap<PartitionIndex, Offset>) -> Self {
         self.plan.positions = positions;
         self
     }
 
-    /// [`OutOfRange::Fail`] if not set.
+    /// Sets the policy for an offset that is out of range; [`OutOfRange::Fail`] by default.
     pub fn out_of_range(mut self, out_of_range: OutOfRange) -> Self {
         self.options.out_of_range = out_of_range;
         self
     }
 
-    /// [`Isolation::Uncommitted`] if not set. `Committed` needs a broker that speaks version 2 of
-    /// Subscribe.
+    /// Sets the isolation level; [`Isolation::Uncommitted`] by default. `Committed` needs a broker
+    /// that supports version 2 of Subscribe.
     pub fn isolation(mut self, isolation: Isolation) -> Self {
         self.options.isolation = isolation;
         self
     }
 
-    /// Bytes that the broker may send before they are read, over all nodes and cores; one batch more per core
-    /// may come, however large. 16 MiB if not set.
+    /// Sets how many bytes the brokers may send ahead of the application, over all nodes and cores;
+    /// 16 MiB by default. Each core may exceed its share by one batch of any size.
     pub fn buffer_bytes(mut self, bytes: u64) -> Self {
         self.options.buffer_bytes = bytes;
         self
     }
 
-    /// What one batch may decompress to; 256 MiB if not set.
+    /// Sets the maximum size of one batch after decompression; 256 MiB by default.
     pub fn decompressed_bytes_max(mut self, bytes: usize) -> Self {
         self.options.decompressed_bytes_max = bytes;
         self
     }
 
-    /// Finds the topic and where to begin. Nothing is read before the first poll.
+    /// Looks up the topic and the start offsets, and returns the consumer. Nothing is read before
+    /// the first poll.
     ///
     /// # Cancel safety
     /// Safe: nothing is left behind.
     ///
     /// # Errors
-    /// An unknown topic; `Invalid` for a partition that it does not have.
+    /// If the topic is unknown. `Invalid` for a partition that the topic does not have.
     pub async fn build(self) -> Result<Consumer, Error> {
         self.options.check()?;
         let start = self.plan.resolve(&self.client, self.options).await?;
@@ -142,7 +150,7 @@ impl ConsumerBuilder {
 }
 
 impl Client {
-    /// A consumer of one topic; see [`ConsumerBuilder`].
+    /// Returns the builder of a consumer of one topic; see [`ConsumerBuilder`].
     pub fn consumer(&self, topic: impl Into<String>) -> ConsumerBuilder {
         ConsumerBuilder::new(self.clone(), topic.into())
     }

@@ -1,4 +1,4 @@
-//! The consumer against a broker that moves and breaks.
+//! Tests the consumer against a fake broker whose partitions move and whose connections break.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::{Client, Kind, Position, Record, TopicPartition};
 
 const ZERO: PartitionIndex = PartitionIndex(0);
 
-/// Writes the numbers to partitions by turns; the timestamps are ten times the numbers.
+/// Writes the numbers to the partitions round-robin. Each timestamp is ten times the number.
 async fn write(client: &Client, numbers: std::ops::Range<i64>, partitions: i32) {
     let producer = client.producer(TOPIC).compression(Codec::Lz4);
     let producer = producer.batch_bytes(1000).build().await.unwrap();
@@ -33,6 +33,7 @@ async fn next(consumer: &mut Consumer) -> Consumed {
     soon(consumer.next()).await.unwrap()
 }
 
+/// Parses the number in a record's value.
 fn number(record: &Consumed) -> i64 {
     let text = std::str::from_utf8(record.value.as_ref().unwrap()).unwrap();
     text.parse().unwrap()
@@ -51,28 +52,28 @@ async fn everything_comes_once_and_in_order() {
     let mut last = [-1; 3];
     for _ in 0..300 {
         let record = next(&mut consumer).await;
-        let at = record.partition.0 as usize;
+        let partition = record.partition.0 as usize;
         let n = number(&record);
         assert_eq!(n, 3 * record.offset.0 + i64::from(record.partition.0));
         assert_eq!(record.timestamp.0, n * 10);
-        assert_eq!(record.offset.0, last[at] + 1);
-        last[at] = record.offset.0;
+        assert_eq!(record.offset.0, last[partition] + 1);
+        last[partition] = record.offset.0;
     }
     assert_eq!(last, [99; 3]);
     let positions = consumer.positions();
     assert_eq!(positions.values().map(|o| o.0).sum::<i64>(), 300);
     assert_eq!(consumer.high_watermark(ZERO), Some(Offset(100)));
-    // What comes later comes, too, and another consumer goes on where this one was.
+    // Later records arrive too, and a second consumer resumes at the first one's positions.
     let later = client.consumer(TOPIC).positions(positions);
     let mut later = later.build().await.unwrap();
     write(&client, 300..303, 3).await;
     for consumer in [&mut consumer, &mut later] {
-        let mut found = Vec::new();
+        let mut numbers = Vec::new();
         for _ in 0..3 {
-            found.push(number(&next(consumer).await));
+            numbers.push(number(&next(consumer).await));
         }
-        found.sort_unstable();
-        assert_eq!(found, [300, 301, 302]);
+        numbers.sort_unstable();
+        assert_eq!(numbers, [300, 301, 302]);
     }
 }
 
@@ -83,14 +84,14 @@ async fn a_dropped_topic_resumes_if_it_comes_back() {
     let plan = Plan::new(TOPIC.into(), Scope::Matched);
     let mut state = State::new(client.clone(), Options::DEFAULT);
     let start = plan.resolve(&client, Options::DEFAULT).await.unwrap();
-    let at = TopicPartition::new(TOPIC, ZERO);
+    let partition = TopicPartition::new(TOPIC, ZERO);
     let id = start.source.id();
     state.add(start);
-    state.move_to(&at, Offset(7));
-    state.drop_topic(&at.topic, id);
-    assert_eq!(state.position(&at), None);
+    state.move_to(&partition, Offset(7));
+    state.drop_topic(&partition.topic, id);
+    assert_eq!(state.position(&partition), None);
     state.add(plan.resolve(&client, Options::DEFAULT).await.unwrap());
-    assert_eq!(state.position(&at), Some(Offset(7)));
+    assert_eq!(state.position(&partition), Some(Offset(7)));
 }
 
 #[tokio::test]
@@ -139,7 +140,8 @@ async fn seeks_by_offset_and_time() {
     assert_eq!(consumer.position(ZERO), Some(end));
 }
 
-/// A record that comes while the broker is asked is at the time that is asked for, or behind the end.
+/// A record that is appended during the lookup either matches the requested time, or lies after the
+/// end offset that was returned.
 #[tokio::test]
 async fn a_start_by_time_leaves_out_nothing_that_comes_meanwhile() {
     let fake = Fake::start(1, 1).await;
@@ -178,7 +180,7 @@ async fn a_seek_counts_though_an_offset_is_being_looked_up() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_made_anew_is_read_from_its_beginning() {
+async fn a_topic_that_is_made_anew_is_read_from_its_beginning/*>a_recreated_topic_is_read_from_its_beginning*/() {
     let fake = Fake::start(1, 1).await;
     let client = fake.client().await;
     write(&client, 0..5, 1).await;
@@ -194,7 +196,7 @@ async fn a_topic_that_is_made_anew_is_read_from_its_beginning() {
     assert_eq!(consumer.position(ZERO), Some(Offset(10)));
 }
 
-/// Connections break and partitions move while it reads: nothing is left out or comes twice.
+/// Connections break and partitions move during the reading. No record is skipped or repeated.
 #[tokio::test]
 async fn it_goes_on_where_it_was() {
     for seed in 0..10 {
@@ -213,15 +215,15 @@ async fn it_goes_on_where_it_was() {
                 fake.change(|state| state.shift += 1);
             }
             let record = next(&mut consumer).await;
-            let at = record.partition.0 as usize;
-            assert_eq!(record.offset.0, last[at] + 1, "seed {seed}");
-            last[at] = record.offset.0;
+            let partition = record.partition.0 as usize;
+            assert_eq!(record.offset.0, last[partition] + 1, "seed {seed}");
+            last[partition] = record.offset.0;
         }
         assert_eq!(last, [199; 2]);
     }
 }
 
-/// The broker sends no more than there is room for, until something was read.
+/// The broker sends no more than fits the buffer, until the application consumes records.
 #[tokio::test]
 async fn what_is_not_read_is_not_sent() {
     let fake = Fake::start(1, 1).await;
@@ -241,20 +243,20 @@ async fn what_is_not_read_is_not_sent() {
     let mut consumer = builder.buffer_bytes(20_000).build().await.unwrap();
     next(&mut consumer).await;
     fake.until(|state| state.sent_bytes >= 20_000).await;
-    // Another call is answered meanwhile, so it was not for lack of time.
+    // Another call completes meanwhile, so the broker has had time to send more.
     client.topic(TOPIC).await.unwrap();
     let sent = lock(&fake.state).sent_bytes;
     assert!((20_000..21_100).contains(&sent), "{sent}");
     for _ in 1..300 {
         next(&mut consumer).await;
-        let held = 1000 * consumer.position(ZERO).unwrap().0;
+        let consumed = 1000 * consumer.position(ZERO).unwrap().0;
         let sent = i64::try_from(lock(&fake.state).sent_bytes).unwrap();
-        assert!(sent <= held + 21_100, "{sent} {held}");
+        assert!(sent <= consumed + 21_100, "{sent} {consumed}");
     }
 }
 
 #[tokio::test]
-async fn what_was_deleted_is_told_or_passed_over() {
+async fn what_was_deleted_is_told_or_passed_over/*>a_deleted_offset_is_reported_or_skipped*/() {
     let fake = Fake::start(1, 1).await;
     let client = fake.client().await;
     write(&client, 0..300, 1).await;
@@ -318,7 +320,7 @@ async fn new_partitions_are_read_from_their_beginning() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
-async fn a_broker_that_is_gone_is_told_in_time() {
+async fn a_broker_that_is_gone_is_told_in_time/*>a_broker_that_is_gone_is_reported_in_time*/() {
     let fake = Fake::start(1, 1).await;
     let time = Duration::from_millis(200);
     let client = fake.builder().retry_for(time).connect().await.unwrap();

@@ -1,47 +1,53 @@
-//! How far one partition was read.
+//! A consumer's position in one partition.
 
 use corelog_base::Offset;
 
 use crate::topics::Leader;
 
+/// A consumer's read and fetch positions in one partition, with the state of its subscription.
 #[derive(Debug)]
-pub(super) struct Cursor {
+pub(super) struct Cursor/*>PartitionCursor*/ {
     /// The next offset to decode.
     pub position: Offset,
-    /// The next offset to come: `position`, or further by what is buffered.
-    pub fetch_from: Offset,
-    /// The subscription that has it.
+    /// The next offset to receive. It is ahead of `position` by the buffered batches.
+    pub fetch_from/*>fetch_offset*/: Offset,
+    /// The core whose subscription includes this partition. `None` while the partition is detached.
     pub leader: Option<Leader>,
-    /// The lookup under way, because this offset does not exist. An earlier one counts no more.
-    pub lookup: Option<u64>,
-    pub reset: Option<Reset>,
+    /// The id of the offset lookup in progress after an out-of-range error. Results of earlier
+    /// lookups are ignored.
+    pub lookup/*>pending_lookup*/: Option<u64>,
+    pub reset/*>last_reset*/: Option<Reset>,
     pub is_paused: bool,
-    /// How many records were decoded and not discarded.
-    pub decoded: u64,
+    /// The number of records that were decoded and not discarded.
+    pub decoded/*>records_decoded*/: u64,
     pub high_watermark: Option<Offset>,
     pub log_start: Option<Offset>,
 }
 
-/// The last move away from an offset that was out of range.
+/// A jump from an out-of-range offset to the start or the end of the partition.
 #[derive(Debug)]
-pub(super) struct Reset {
+pub(super) struct Reset/*>OffsetReset*/ {
+    /// The offset that was out of range.
     pub from: Offset,
+    /// The offset at which reading continued.
     pub to: Offset,
-    /// How many records were handed out when reading last started at `to`.
-    pub delivered: u64,
+    /// The number of records that the application had received when reading last started at `to`.
+    pub delivered/*>records_delivered*/: u64,
 }
 
 impl Cursor {
-    /// Goes back to a committed offset. If that was out of range, it goes where the reset went: a second reset would skip
-    /// the records since. `covered` records were committed or rewound.
-    pub(super) fn rewind(&mut self, committed: Offset, covered: u64) {
+    /// Moves back to a committed offset. If that offset was out of range, moves to the target of
+    /// the earlier reset: a second reset would skip the records since.
+    ///
+    /// `records_covered` is the number of delivered records that were committed or rewound.
+    pub(super) fn rewind(&mut self, committed: Offset, records_covered: u64) {
         self.seek(committed);
         let Some(reset) = self.reset.take() else {
             return;
         };
         let is_deleted = committed <= reset.from && reset.from < reset.to;
         // An offset beyond the end may have been reached and committed since.
-        let is_same_commit = committed == reset.from && covered <= reset.delivered;
+        let is_same_commit = committed == reset.from && records_covered <= reset.delivered;
         if is_deleted || is_same_commit {
             self.seek(reset.to);
             self.reset = Some(Reset {
@@ -51,14 +57,15 @@ impl Cursor {
         }
     }
 
-    /// Goes on elsewhere, whatever is being looked up.
+    /// Moves both positions to an offset, and abandons any pending lookup.
     pub(super) fn seek(&mut self, to: Offset) {
         self.position = to;
         self.fetch_from = to;
         self.lookup = None;
     }
 
-    /// Whether a subscription should have it.
+    /// Returns whether the partition should be fetched: it is neither paused nor waiting for a
+    /// lookup.
     pub(super) fn is_active(&self) -> bool {
         self.lookup.is_none() && !self.is_paused
     }

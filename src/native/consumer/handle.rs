@@ -1,4 +1,4 @@
-//! The handle, which is a stream.
+//! The consumer of a single topic.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -13,15 +13,15 @@ use super::state::State;
 use crate::offsets::Position;
 use crate::{Error, TopicPartition};
 
-/// Reads partitions of one topic, as a stream without an end. Records of a partition come in its
+/// Reads partitions of one topic, as an endless stream. The records of each partition arrive in
 /// order.
 ///
-/// After an error the stream goes on: what may pass is tried again, from the next record on. Errors
-/// that are not told again and again, such as an unknown topic, come once in
-/// [`crate::Builder::retry_for`].
+/// The stream continues after an error, from the next record. Retriable errors, such as an unknown
+/// topic, are retried, and returned once per [`crate::Builder::retry_for`]. Other errors are
+/// returned each time they occur.
 ///
-/// Records of transactions come when they are written, or once they are committed, see
-/// [`crate::Isolation`]; the marks that end transactions do not come.
+/// Records of transactions arrive when they are written, or once they are committed: see
+/// [`crate::Isolation`]. Transaction markers are never returned.
 pub struct Consumer {
     state: State,
     topic: Arc<str>,
@@ -32,22 +32,22 @@ impl Consumer {
         Self { state, topic }
     }
 
-    fn at(&self, partition: PartitionIndex) -> TopicPartition {
+    fn at/*>topic_partition*/(&self, partition: PartitionIndex) -> TopicPartition {
         TopicPartition::new(Arc::clone(&self.topic), partition)
     }
 
-    /// The next record; waits for it.
+    /// Waits for the next record.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has taken no record.
     ///
     /// # Errors
-    /// See [`Consumer`]: the next call goes on.
+    /// See [`Consumer`]: the consumer remains usable.
     pub async fn next(&mut self) -> Result<Consumed, Error> {
         std::future::poll_fn(|context| self.state.poll_record(context)).await
     }
 
-    /// The next record's batch, or what is left of it: at least one record.
+    /// Waits for the next batch, or returns the rest of the current one. The result is never empty.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has taken no record.
@@ -59,33 +59,34 @@ impl Consumer {
         Ok(self.state.current.take_records())
     }
 
-    /// The offset of the next record of a partition; none if it is not read. What an application
-    /// stores to go on later.
+    /// Returns the offset of a partition's next record, or `None` if this consumer doesn't read the
+    /// partition. An application stores this offset to resume later.
     pub fn position(&self, partition: PartitionIndex) -> Option<Offset> {
         self.state.position(&self.at(partition))
     }
 
-    /// The positions in all partitions that are read; see
+    /// Returns the position in each partition that is read; see
     /// [`crate::ConsumerBuilder::positions`].
     pub fn positions(&self) -> BTreeMap<PartitionIndex, Offset> {
         let positions = self.state.positions();
         positions
-            .map(|(at, offset)| (at.partition, offset))
+            .map(|(key, offset)| (key.partition, offset))
             .collect()
     }
 
-    /// The offset behind the last record that may be read, as of the partition's last records to
-    /// come; none before the first.
+    /// Returns the offset after the last readable record, as reported with the partition's latest
+    /// records. `None` before the first ones arrive.
     pub fn high_watermark(&self, partition: PartitionIndex) -> Option<Offset> {
         self.state.high_watermark(&self.at(partition))
     }
 
-    /// The offset of the first record that is kept, likewise.
+    /// Returns the offset of the oldest retained record, as reported with the partition's latest
+    /// records. `None` before the first ones arrive.
     pub fn log_start(&self, partition: PartitionIndex) -> Option<Offset> {
         self.state.cursors.get(&self.at(partition))?.log_start
     }
 
-    /// Goes on elsewhere in one partition.
+    /// Moves the position in one partition.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has moved nothing.
@@ -96,13 +97,13 @@ impl Consumer {
         self.seek_all(BTreeMap::from([(partition, to)])).await
     }
 
-    /// Goes on elsewhere in some partitions.
+    /// Moves the positions in several partitions.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has moved nothing.
     ///
     /// # Errors
-    /// As [`Consumer::seek`]: then nothing has changed.
+    /// As [`Consumer::seek`]. After an error, no position has moved.
     pub async fn seek_all(
         &mut self,
         positions: BTreeMap<PartitionIndex, Position>,

@@ -1,4 +1,4 @@
-//! A consumer's tasks, and the queue into which they and its links report.
+//! A consumer's background tasks, and the event queue to which they and its connections report.
 
 use std::sync::Arc;
 
@@ -15,82 +15,89 @@ use crate::reply::Reply;
 use crate::topics::Leader;
 use crate::{Client, Error, TopicPartition};
 
-/// How many topics or partitions are asked about at a time.
-const CONCURRENT_MAX: usize = 32;
+/// The maximum number of topics or partitions that are looked up at a time.
+const CONCURRENT_MAX/*>CONCURRENT_TASKS_MAX*/: usize = 32;
 
-/// A topic, and the outcome of asking for its routes.
-pub(super) type Refreshed = (Arc<str>, Result<(), Error>);
+/// A topic's name, and the result of refreshing its routes.
+pub(super) type Refreshed/*>RefreshOutcome*/ = (Arc<str>, Result<(), Error>);
 
-/// What a task or a link reports.
-pub(super) enum Event {
+/// A report from a background task or a connection to its consumer.
+pub(super) enum Event/*>ConsumerEvent*/ {
+    /// A frame of the subscription with this generation has arrived, or its connection has failed.
     Frame {
         generation: u64,
         frame: Result<Reply, Error>,
     },
-    Opened(Leader, Result<Connection, Error>),
-    /// The pause before asking for routes is over.
-    FindDue,
-    Found(Result<Vec<Refreshed>, Error>),
-    /// This topic has changed.
-    Rerouted(Arc<str>),
-    /// With the lookup's number.
-    Located(TopicPartition, u64, Result<Offset, Error>),
-    /// The new topics that match.
-    Matched(Pattern, Vec<Result<Start, Error>>),
+    /// An attempt to connect to a core has finished.
+    Opened/*>ConnectFinished*/(Leader, Result<Connection, Error>),
+    /// The pause before a refresh of routes is over.
+    FindDue/*>RefreshDue*/,
+    /// The refresh of the topics with detached partitions has finished.
+    Found/*>RefreshFinished*/(Result<Vec<Refreshed>, Error>),
+    /// The leaders or the partitions of this topic have changed.
+    Rerouted/*>RoutesChanged*/(Arc<str>),
+    /// The offset lookup with this id, started by an out-of-range error, has finished.
+    Located/*>LookupFinished*/(TopicPartition, u64, Result<Offset, Error>),
+    /// A search for new topics that match the pattern has finished, with their start offsets.
+    Matched/*>SearchFinished*/(Pattern, Vec<Result<Start, Error>>),
 }
 
-/// The credit of the subscriptions bounds the queue. The tasks end when this is dropped.
-pub(super) struct Inbox {
+/// A consumer's event queue, and the tasks that report to it. The subscriptions' credit bounds the
+/// queue. Dropping it aborts the tasks.
+pub(super) struct Inbox/*>ConsumerInbox*/ {
     pub events: UnboundedReceiver<Event>,
-    pub report: UnboundedSender<Event>,
+    pub report/*>sender*/: UnboundedSender<Event>,
     tasks: JoinSet<()>,
     runtime: Handle,
 }
 
 impl Inbox {
     pub(super) fn new(runtime: Handle) -> Self {
-        let (report, events) = unbounded_channel();
+        let (sender, events) = unbounded_channel();
         Self {
             events,
-            report,
+            report: sender,
             tasks: JoinSet::new(),
             runtime,
         }
     }
 
+    /// Runs `work` as a task, and queues the event that it returns.
     pub(super) fn spawn(
         &mut self,
         work: impl Future<Output = Event> + Send + 'static,
     ) -> AbortHandle {
+        // Reap finished tasks, so that the set doesn't grow.
         while self.tasks.try_join_next().is_some() {}
-        let report = self.report.clone();
+        let sender = self.report.clone();
         let work = async move {
-            // The consumer is gone if nobody takes it.
-            let _ = report.send(work.await);
+            // Sending fails only if the consumer was dropped.
+            let _ = sender.send(work.await);
         };
         self.tasks.spawn_on(work, &self.runtime)
     }
 }
 
-/// The outcomes in any order. Hundreds of topics so cost a few round trips.
+/// Runs the futures as tasks, at most [`CONCURRENT_MAX`] at a time, and returns their outputs in
+/// any order. Hundreds of topics then cost only a few round trips.
 ///
 /// # Errors
 /// `Closed` if the client's runtime has ended.
-pub(crate) async fn concurrently<T: Send + 'static>(
+pub(crate) async fn concurrently/*>run_concurrently*/<T: Send + 'static>(
     client: &Client,
-    mut works: Vec<impl Future<Output = T> + Send + 'static>,
+    mut futures: Vec<impl Future<Output = T> + Send + 'static>,
 ) -> Result<Vec<T>, Error> {
     let mut running = JoinSet::new();
-    let mut done = Vec::new();
+    let mut outputs = Vec::new();
     loop {
         while running.len() < CONCURRENT_MAX
-            && let Some(work) = works.pop()
+            && let Some(future) = futures.pop()
         {
-            running.spawn_on(work, client.runtime());
+            running.spawn_on(future, client.runtime());
         }
         match running.join_next().await {
-            Some(outcome) => done.push(outcome.map_err(|_| closed())?),
-            None => return Ok(done),
+            Some(outcome) => outputs.push(outcome.map_err(|_| closed())?),
+            None => return Ok(outputs),
         }
     }
 }

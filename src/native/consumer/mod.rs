@@ -1,11 +1,11 @@
-//! Reading records: one subscription per core that leads, and a stream over what they bring.
+//! Consumers: one subscription per leading core, and a stream of the records that these deliver.
 //!
-//! There is no task in between: a link's reader puts each frame into the consumer's queue, and the
-//! consumer decodes it when it is polled. Connecting and looking things up are tasks that report
-//! into the same queue.
+//! Records pass through no intermediate task. A link's reader puts each frame into the consumer's
+//! queue, and the consumer decodes the frame when it is polled. Connecting and lookups run as tasks
+//! that report to the same queue.
 //!
-//! `State` is the one engine, for any number of topics. `Consumer`, `MultiConsumer` and the consumer of a group are views
-//! of it.
+//! [`State`] is the only engine, for any number of topics. `Consumer`, `MultiConsumer` and
+//! `GroupConsumer` wrap it.
 
 mod buffered;
 mod builder;

@@ -15,14 +15,15 @@ use super::source::{Plan, Scope};
 use super::state::State;
 use crate::{Client, Error, Isolation, Position, TopicPartition};
 
-/// Reads all partitions of many topics, as a stream without an end. It has one connection per core that leads, whatever
-/// the number of topics. Order and errors are as with a [`crate::Consumer`].
+/// Reads all partitions of many topics, as an endless stream. It has one connection per leading
+/// core, whatever the number of topics. Order and errors are as with a [`crate::Consumer`].
 ///
-/// The brokers don't store how far it has come: keep [`MultiConsumer::positions`], or use a [`crate::GroupConsumer`].
+/// The brokers don't store its positions: keep [`MultiConsumer::positions`], or use a [`crate::GroupConsumer`].
 ///
 /// ```no_run
 /// # async fn run(client: corelog_native::Client) -> Result<(), corelog_native::Error> {
-/// let mut consumer = client.multi_consumer().topics(["audit"]).pattern("orders-.*").build().await?;
+/// let builder = client.multi_consumer().topics(["audit"]).pattern("orders-.*");
+/// let mut consumer = builder.build().await?;
 /// loop {
 ///     let message = consumer.next().await?;
 ///     println!("{} {:?}", message.topic(), message.value);
@@ -43,7 +44,7 @@ pub struct MultiConsumerBuilder {
 }
 
 impl Client {
-    /// A consumer of many topics, without a group; see [`MultiConsumer`].
+    /// Returns the builder of a consumer of many topics, without a group; see [`MultiConsumer`].
     pub fn multi_consumer(&self) -> MultiConsumerBuilder {
         MultiConsumerBuilder {
             client: self.clone(),
@@ -63,59 +64,61 @@ impl MultiConsumerBuilder {
         self
     }
 
-    /// Also reads the topics whose whole name matches this regular expression, except for the brokers' own. The consumer
+    /// Also reads the topics whose whole name matches this regular expression, except for internal topics. The consumer
     /// looks for new ones every 2 s, or every [`crate::Builder::metadata_age_max`] if that is less. It drops deleted ones.
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
         self.selection.pattern = pattern.into();
         self
     }
 
-    /// Where to start; [`Position::Latest`] if not set. Topics and partitions that appear while the consumer runs start at
-    /// their first record.
+    /// Sets where to start; [`Position::Latest`] by default. Topics and partitions that appear
+    /// while the consumer runs start at their first record.
     pub fn start(mut self, start: Position) -> Self {
         self.options.start = start;
         self
     }
 
-    /// Where to start in some partitions, as an earlier [`MultiConsumer::positions`] said. Start at [`Position::Earliest`]
-    /// to miss nothing of the topics and partitions that were created since.
+    /// Sets the start offsets of some partitions, such as those of an earlier
+    /// [`MultiConsumer::positions`]. Start at [`Position::Earliest`] to miss nothing of the topics
+    /// and partitions that were created since.
     pub fn positions(mut self, positions: BTreeMap<TopicPartition, Offset>) -> Self {
         self.positions = positions;
         self
     }
 
-    /// [`OutOfRange::Fail`] if not set.
+    /// Sets the policy for an offset that is out of range; [`OutOfRange::Fail`] by default.
     pub fn out_of_range(mut self, out_of_range: OutOfRange) -> Self {
         self.options.out_of_range = out_of_range;
         self
     }
 
-    /// [`Isolation::Uncommitted`] if not set. With `Committed`, [`Position::Latest`] is the start of the first open
-    /// transaction.
+    /// Sets the isolation level; [`Isolation::Uncommitted`] by default. With `Committed`,
+    /// [`Position::Latest`] is the start of the first open transaction.
     pub fn isolation(mut self, isolation: Isolation) -> Self {
         self.options.isolation = isolation;
         self
     }
 
-    /// For all topics together; see [`crate::ConsumerBuilder::buffer_bytes`].
+    /// Sets the size of the receive buffer, for all topics together; see
+    /// [`crate::ConsumerBuilder::buffer_bytes`].
     pub fn buffer_bytes(mut self, bytes: u64) -> Self {
         self.options.buffer_bytes = bytes;
         self
     }
 
-    /// See [`crate::ConsumerBuilder::decompressed_bytes_max`].
+    /// Sets the maximum size of one batch after decompression; 256 MiB by default.
     pub fn decompressed_bytes_max(mut self, bytes: usize) -> Self {
         self.options.decompressed_bytes_max = bytes;
         self
     }
 
-    /// Finds the topics, and where to start.
+    /// Looks up the topics and their start offsets, and returns the consumer.
     ///
     /// # Cancel safety
     /// Safe: nothing is left behind.
     ///
     /// # Errors
-    /// A named topic is unknown. `Invalid` without topics and pattern, or if the pattern is no regular expression.
+    /// A named topic is unknown. `Invalid` without topics and pattern, or if the pattern is not a regular expression.
     pub async fn build(self) -> Result<MultiConsumer, Error> {
         self.options.check()?;
         self.selection.check()?;
@@ -128,9 +131,9 @@ impl MultiConsumerBuilder {
             None => Vec::new(),
         };
         plans.extend(names.into_iter().map(|name| Plan::new(name, Scope::All)));
-        for (at, offset) in self.positions {
-            if let Some(plan) = plans.iter_mut().find(|plan| plan.topic == at.topic()) {
-                plan.positions.insert(at.partition, offset);
+        for (key, offset) in self.positions {
+            if let Some(plan) = plans.iter_mut().find(|plan| plan.topic == key.topic()) {
+                plan.positions.insert(key.partition, offset);
             }
         }
         let starts = Plan::resolve_all(plans, &self.client, self.options).await;
@@ -147,18 +150,19 @@ impl MultiConsumerBuilder {
 }
 
 impl MultiConsumer {
-    /// The next record; waits for it.
+    /// Waits for the next record.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has taken no record.
     ///
     /// # Errors
-    /// See [`crate::Consumer`]: the next call goes on.
+    /// See [`crate::Consumer`]: the consumer remains usable.
     pub async fn next(&mut self) -> Result<Message, Error> {
         poll_fn(|context| self.poll_message(context)).await
     }
 
-    /// The next record's batch, or what is left of it: at least one record, all of one partition.
+    /// Waits for the next batch, or returns the rest of the current one: at least one record, all
+    /// of one partition.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has taken no record.
@@ -170,22 +174,24 @@ impl MultiConsumer {
         Ok(self.state.take_messages())
     }
 
-    /// The positions in all partitions that are read; see [`MultiConsumerBuilder::positions`].
+    /// Returns the position in each partition that is read; see
+    /// [`MultiConsumerBuilder::positions`].
     pub fn positions(&self) -> BTreeMap<TopicPartition, Offset> {
         self.state.positions().collect()
     }
 
-    /// The offset of the next record of a partition; none if it is not read.
+    /// Returns the offset of a partition's next record, or `None` if this consumer doesn't read the
+    /// partition.
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
         self.state.position(partition)
     }
 
-    /// See [`crate::Consumer::high_watermark`].
+    /// Returns a partition's last reported high watermark; see [`crate::Consumer::high_watermark`].
     pub fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
         self.state.high_watermark(partition)
     }
 
-    /// Goes on elsewhere in one partition.
+    /// Moves the position in one partition.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has moved nothing.
@@ -196,7 +202,8 @@ impl MultiConsumer {
         self.state.seek(partition, to).await
     }
 
-    /// No record of these partitions comes until they are resumed. Their buffered records are fetched again then.
+    /// Stops returning records of these partitions until they are resumed. Their buffered records
+    /// are dropped, and fetched again later.
     ///
     /// # Errors
     /// `Invalid` for a partition that is not read. Then nothing has changed.
@@ -204,7 +211,7 @@ impl MultiConsumer {
         self.state.pause(partitions)
     }
 
-    /// Paused partitions go on at their positions.
+    /// Resumes paused partitions at their positions.
     ///
     /// # Errors
     /// As [`pause`](Self::pause).
@@ -212,6 +219,7 @@ impl MultiConsumer {
         self.state.resume(partitions)
     }
 
+    /// Polls for the next record, and decodes another batch if the current one is used up.
     #[inline]
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Result<Message, Error>> {
         loop {

@@ -1,4 +1,4 @@
-//! Topics by name and by regular expression.
+//! Selects topics by name and by regular expression.
 
 use std::collections::BTreeSet;
 
@@ -7,23 +7,24 @@ use regex::Regex;
 use super::source::{Plan, Scope};
 use crate::{Client, Error, Kind};
 
-/// The brokers' own topics match no pattern, as in a group.
-const INTERNAL: [&str; 3] = [
+/// The brokers' internal topics. They match no pattern, as in a consumer group.
+const INTERNAL/*>INTERNAL_TOPICS*/: [&str; 3] = [
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",
 ];
 
-/// The topics that an application asks for.
+/// The topics that an application subscribes to: by name, by pattern, or both.
 #[derive(Clone, Default)]
-pub(crate) struct Selection {
+pub(crate) struct Selection/*>TopicSelection*/ {
     pub names: BTreeSet<String>,
-    /// Empty for none.
+    /// A regular expression for topic names. Empty if there is none.
     pub pattern: String,
 }
 
 impl Selection {
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    /// Returns an `Invalid` error if there is neither a name nor a pattern.
+    pub(crate) fn check/*>validate*/(&self) -> Result<(), Error> {
         if self.names.is_empty() && self.pattern.is_empty() {
             let context = "the consumer has nothing to read: call `topics` or `pattern`";
             return Err(Error::new(Kind::Invalid, context));
@@ -32,27 +33,27 @@ impl Selection {
     }
 }
 
-/// It matches whole names.
-pub(super) struct Pattern(Regex);
+/// A regular expression that must match a topic's entire name.
+pub(super) struct Pattern/*>TopicPattern*/(Regex);
 
 impl Pattern {
     pub(super) fn new(text: &str) -> Result<Self, Error> {
-        // It is compiled alone first, because it may not close the group around it.
-        let whole = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
-        whole.map(Self).map_err(|error| {
-            let context = format!("the pattern '{text}' is no regular expression");
+        // Compile the text alone first: an unbalanced `)` must not close the anchoring group.
+        let anchored = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
+        anchored.map(Self).map_err(|error| {
+            let context = format!("the pattern '{text}' is not a regular expression");
             Error::with(Kind::Invalid, context, error)
         })
     }
 
-    /// The topics that match now, and are not `known`.
-    pub(super) async fn search(
+    /// Lists all topics, and returns a plan for each that matches and is not in `known_topics`.
+    pub(super) async fn search/*>find_new_topics*/(
         &self,
         client: &Client,
-        known: &BTreeSet<String>,
+        known_topics: &BTreeSet<String>,
     ) -> Result<Vec<Plan>, Error> {
         let names = client.topics().await?.into_iter().map(|topic| topic.name);
-        let new = names.filter(|name| !known.contains(name) && !INTERNAL.contains(&name.as_str()));
+        let new = names.filter(|name| !known_topics.contains(name) && !INTERNAL.contains(&name.as_str()));
         let matching = new.filter(|name| self.0.is_match(name));
         Ok(matching
             .map(|name| Plan::new(name, Scope::Matched))

@@ -1,6 +1,7 @@
-//! Hands records out, and moves positions.
+//! Delivers records to the application, and moves positions.
 //!
-//! A batch is decoded at once, into a queue that is used again. Taking a record from there touches no map.
+//! A whole batch is decoded at once, into a reused queue. Taking a record from that queue needs no
+//! map lookup.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,21 +18,24 @@ use crate::error::closed;
 use crate::offsets::Position;
 use crate::{Error, Kind, TopicPartition};
 
-/// The rest of the batch that is being read. Its cursor is behind it already.
-pub(super) struct Current {
+/// The decoded records of one batch that the application has not taken yet. The partition's cursor
+/// is already past the batch.
+pub(super) struct Current/*>CurrentBatch*/ {
     records: VecDeque<Consumed>,
-    /// This and `position` mean nothing without records.
-    at: TopicPartition,
+    /// The batch's partition. Meaningless while `records` is empty.
+    at/*>topic_partition*/: TopicPartition,
+    /// The next offset for the application. Meaningless while `records` is empty.
     position: Offset,
 }
 
-/// How far the application has come in a partition.
+/// The application's progress in one partition.
 #[derive(Clone, Copy)]
-pub(crate) struct Progress {
+pub(crate) struct Progress/*>ReadProgress*/ {
     /// The next offset for the application.
     pub position: Offset,
-    /// How many records it was given. Unlike the position, markers and seeks don't change it.
-    pub delivered: u64,
+    /// The number of records that the application has received. Unlike the position, it is not
+    /// changed by markers and seeks.
+    pub delivered/*>records_delivered*/: u64,
 }
 
 impl Current {
@@ -47,6 +51,7 @@ impl Current {
         std::mem::take(&mut self.records).into()
     }
 
+    /// Takes the next record, and advances the position past it.
     #[inline]
     fn pop(&mut self) -> Option<Consumed> {
         let record = self.records.pop_front()?;
@@ -54,20 +59,23 @@ impl Current {
         Some(record)
     }
 
-    fn progress(&self, at: &TopicPartition, cursor: &Cursor) -> Progress {
-        let (position, left) = if !self.records.is_empty() && self.at == *at {
+    /// Returns the application's progress in a partition: the cursor's, less the records that are
+    /// still queued here.
+    fn progress(&self, partition: &TopicPartition, cursor: &Cursor) -> Progress {
+        let (position, queued) = if !self.records.is_empty() && self.at == *partition {
             (self.position, self.records.len() as u64)
         } else {
             (cursor.position, 0)
         };
         Progress {
             position,
-            delivered: cursor.decoded - left,
+            delivered: cursor.decoded - queued,
         }
     }
 }
 
 impl State {
+    /// Polls for the next record, and decodes another batch if the current one is used up.
     #[inline]
     pub(super) fn poll_record(
         &mut self,
@@ -81,7 +89,7 @@ impl State {
         }
     }
 
-    /// The next record of the current batch.
+    /// Takes the next record of the current batch, if one is left.
     #[inline]
     pub(crate) fn pop_message(&mut self) -> Option<Message> {
         let record = self.current.pop()?;
@@ -89,7 +97,7 @@ impl State {
         Some(Message { topic, record })
     }
 
-    /// The rest of the current batch.
+    /// Takes all remaining records of the current batch.
     pub(crate) fn take_messages(&mut self) -> Vec<Message> {
         let topic = &self.current.at.topic;
         let message = |record| Message {
@@ -99,7 +107,7 @@ impl State {
         self.current.records.drain(..).map(message).collect()
     }
 
-    /// Ready once the current batch has a record.
+    /// Decodes buffered batches and handles events until the current batch has a record.
     pub(crate) fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
         while self.current.records.is_empty() {
             if !self.read_buffered()? {
@@ -110,8 +118,9 @@ impl State {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads the next batch that is buffered; false if none is.
-    fn read_buffered(&mut self) -> Result<bool, Error> {
+    /// Decodes the next buffered batch, or returns the credit of a used-up frame. Returns false if
+    /// nothing is buffered.
+    fn read_buffered/*>decode_buffered*/(&mut self) -> Result<bool, Error> {
         let Some(first) = self.buffered.front_mut() else {
             return Ok(false);
         };
@@ -136,66 +145,73 @@ impl State {
             }
             Ok(None) => {
                 let leader = first.leader;
-                let held = first.held;
+                let credit_bytes = first.held;
                 self.buffered.pop_front();
                 if let Some(subscription) = self.subscriptions.get_mut(&leader) {
-                    subscription.give_back(held)?;
+                    subscription.give_back(credit_bytes)?;
                 }
             }
-            // It stays where it is, and says so again, until the caller seeks.
+            // The position stays before the bad batch, so the error repeats until the application
+            // seeks.
             Err(mut error) => {
-                let at = first.at.clone();
+                let partition = first.at.clone();
                 self.current.records.clear();
-                self.discard(&at);
+                self.discard(&partition);
                 self.attach();
-                error.context = format!("{} of {at} at offset {from}", error.context);
+                error.context = format!("{} of {partition} at offset {from}", error.context);
                 return Err(error);
             }
         }
         Ok(true)
     }
 
-    /// Drops all that was fetched of a partition and not handed out, and takes it out of its subscription.
-    pub(super) fn discard(&mut self, at: &TopicPartition) {
-        let Some(cursor) = self.cursors.get_mut(at) else {
+    /// Drops a partition's records that were fetched and not delivered, and detaches the partition
+    /// from its subscription.
+    pub(super) fn discard/*>discard_fetched*/(&mut self, partition: &TopicPartition) {
+        let Some(cursor) = self.cursors.get_mut(partition) else {
             return;
         };
-        let progress = self.current.progress(at, cursor);
+        let progress = self.current.progress(partition, cursor);
         cursor.seek(progress.position);
         cursor.decoded = progress.delivered;
-        if self.current.at == *at {
+        if self.current.at == *partition {
             self.current.records.clear();
         }
-        // The next subscription of each of these leaders has the room that becomes free.
-        let gone = self.buffered.iter().filter(|b| b.at == *at);
-        let leaders: Vec<_> = gone.map(|b| b.leader).chain(cursor.leader.take()).collect();
-        self.buffered.retain(|b| b.at != *at);
+        // Cancel the subscriptions of these leaders. Their replacements start with the credit that
+        // becomes free here.
+        let discarded = self.buffered.iter().filter(|batches| batches.at == *partition);
+        let leaders: Vec<_> = discarded.map(|batches| batches.leader).chain(cursor.leader.take()).collect();
+        self.buffered.retain(|batches| batches.at != *partition);
         leaders
             .into_iter()
             .for_each(|leader| self.interrupt(leader));
     }
 
-    pub(crate) fn move_to(&mut self, at: &TopicPartition, to: Offset) {
-        self.discard(at);
-        if let Some(cursor) = self.cursors.get_mut(at) {
+    /// Discards a partition's fetched records, and moves its cursor to an offset.
+    pub(crate) fn move_to/*>set_position*/(&mut self, partition: &TopicPartition, to: Offset) {
+        self.discard(partition);
+        if let Some(cursor) = self.cursors.get_mut(partition) {
             cursor.seek(to);
         }
     }
 
-    /// See [`Cursor::rewind`].
-    pub(crate) fn rewind(&mut self, at: &TopicPartition, committed: Offset, covered: u64) {
-        self.discard(at);
-        if let Some(cursor) = self.cursors.get_mut(at) {
-            cursor.rewind(committed, covered);
+    /// Discards a partition's fetched records, and moves back to its committed offset. See
+    /// [`Cursor::rewind`].
+    pub(crate) fn rewind(&mut self, partition: &TopicPartition, committed: Offset, records_covered: u64) {
+        self.discard(partition);
+        if let Some(cursor) = self.cursors.get_mut(partition) {
+            cursor.rewind(committed, records_covered);
         }
     }
 
-    pub(crate) async fn seek(&mut self, at: &TopicPartition, to: Position) -> Result<(), Error> {
-        let positions = BTreeMap::from([(at.partition, to)]);
-        self.seek_topic(&at.topic, &positions).await
+    /// Resolves `to` to an offset, and continues the partition there.
+    pub(crate) async fn seek(&mut self, topic_partition: &TopicPartition, to: Position) -> Result<(), Error> {
+        let positions = BTreeMap::from([(topic_partition.partition, to)]);
+        self.seek_topic(&topic_partition.topic, &positions).await
     }
 
-    /// Moves all of these partitions, or none.
+    /// Resolves the positions to offsets, and continues these partitions there. After an error,
+    /// none has moved.
     pub(super) async fn seek_topic(
         &mut self,
         topic: &Arc<str>,
@@ -205,11 +221,11 @@ impl State {
             self.check_read(&[TopicPartition::new(Arc::clone(topic), *partition)])?;
         }
         let isolation = self.options.lookup_isolation();
-        let found = self
+        let offsets = self
             .client
             .offsets_under(topic, positions, isolation)
             .await?;
-        for (partition, offset) in found {
+        for (partition, offset) in offsets {
             self.move_to(&TopicPartition::new(Arc::clone(topic), partition), offset);
         }
         self.attach();
@@ -224,46 +240,51 @@ impl State {
         self.set_paused(partitions, false)
     }
 
+    /// Pauses or resumes partitions, and updates the subscriptions.
     fn set_paused(&mut self, partitions: &[TopicPartition], is_paused: bool) -> Result<(), Error> {
         self.check_read(partitions)?;
-        for at in partitions {
+        for partition in partitions {
             if let Some(cursor) = self
                 .cursors
-                .get_mut(at)
+                .get_mut(partition)
                 .filter(|c| c.is_paused != is_paused)
             {
                 cursor.is_paused = is_paused;
-                self.discard(at);
+                self.discard(partition);
             }
         }
         self.attach();
         Ok(())
     }
 
-    fn check_read(&self, partitions: &[TopicPartition]) -> Result<(), Error> {
-        let other = partitions.iter().find(|at| !self.cursors.contains_key(*at));
-        other.map_or(Ok(()), |at| Err(not_read(at)))
+    /// Returns an `Invalid` error if this consumer doesn't read one of the partitions.
+    fn check_read/*>check_assigned*/(&self, partitions: &[TopicPartition]) -> Result<(), Error> {
+        let unassigned = partitions.iter().find(|partition| !self.cursors.contains_key(*partition));
+        unassigned.map_or(Ok(()), |partition| Err(not_read(partition)))
     }
 
-    pub(crate) fn progress(&self, at: &TopicPartition) -> Option<Progress> {
-        Some(self.current.progress(at, self.cursors.get(at)?))
+    /// Returns the application's progress in a partition, or `None` if the partition is not read.
+    pub(crate) fn progress(&self, partition: &TopicPartition) -> Option<Progress> {
+        Some(self.current.progress(partition, self.cursors.get(partition)?))
     }
 
-    pub(crate) fn position(&self, at: &TopicPartition) -> Option<Offset> {
-        Some(self.progress(at)?.position)
+    /// Returns the offset of the next record that the application will get from a partition.
+    pub(crate) fn position(&self, partition: &TopicPartition) -> Option<Offset> {
+        Some(self.progress(partition)?.position)
     }
 
     pub(crate) fn positions(&self) -> impl Iterator<Item = (TopicPartition, Offset)> {
         let cursors = self.cursors.iter();
-        cursors.map(move |(at, cursor)| (at.clone(), self.current.progress(at, cursor).position))
+        cursors.map(move |(partition, cursor)| (partition.clone(), self.current.progress(partition, cursor).position))
     }
 
-    pub(crate) fn high_watermark(&self, at: &TopicPartition) -> Option<Offset> {
-        self.cursors.get(at)?.high_watermark
+    pub(crate) fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.cursors.get(partition)?.high_watermark
     }
 }
 
-pub(crate) fn not_read(at: &TopicPartition) -> Error {
-    let context = format!("partition {at} is not read by this consumer");
+/// Returns the error for a partition that this consumer doesn't read.
+pub(crate) fn not_read/*>not_assigned_error*/(partition: &TopicPartition) -> Error {
+    let context = format!("partition {partition} is not read by this consumer");
     Error::new(Kind::Invalid, context)
 }

@@ -10,35 +10,39 @@ use super::cursor::Cursor;
 use super::inbox::{Event, Refreshed, concurrently};
 use super::source::Scope;
 use super::state::State;
-use super::subscription::{From, Subscription};
+use super::subscription::{FlowControl, From, Subscription};
 use crate::client::Wanted;
 use crate::connection::Connection;
 use crate::topics::Leader;
 use crate::{Error, TopicPartition};
 
 impl State {
-    /// Gives every partition to the subscription of its leader. A subscription that gains or loses one starts again, so no
-    /// partition has two, and each goes on behind the last batch that has come.
-    pub(crate) fn attach(&mut self) {
+    /// Puts each active partition into the subscription of its leader.
+    ///
+    /// A subscription that gains or loses a partition is restarted. So no partition is in two
+    /// subscriptions, and each continues after the last batch that was received.
+    pub(crate) fn attach/*>sync_subscriptions*/(&mut self) {
         self.must_attach = false;
         let mut changed = BTreeSet::new();
-        let mut lost = false;
-        for (at, cursor) in self.cursors.iter_mut().filter(|(_, c)| c.is_active()) {
-            let source = self.sources.get(&at.topic);
+        let mut has_leaderless = false;
+        for (key, cursor) in self.cursors.iter_mut().filter(|(_, c)| c.is_active()) {
+            let source = self.sources.get(&key.topic);
+            // After a failed refresh, a topic's detached partitions stay detached. Attaching them
+            // would restart the subscriptions of healthy partitions.
             let source = source.filter(|source| !source.is_in_doubt || cursor.leader.is_some());
-            let leader = source.and_then(|source| source.leader(at.partition).ok());
-            lost |= leader.is_none();
+            let leader = source.and_then(|source| source.leader(key.partition).ok());
+            has_leaderless |= leader.is_none();
             if cursor.leader != leader {
                 changed.extend(cursor.leader.into_iter().chain(leader));
                 cursor.leader = leader;
             }
         }
-        if lost {
+        if has_leaderless {
             self.find();
         }
         let window = self.window();
         for leader in self.leaders() {
-            // It was interrupted, or more leaders share the buffer now.
+            // Restart a subscription that was cancelled, or whose share of the buffer has shrunk.
             let subscription = self.subscriptions.get(&leader);
             if subscription.is_none_or(|subscription| subscription.window > window) {
                 changed.insert(leader);
@@ -49,27 +53,29 @@ impl State {
         }
     }
 
+    /// Returns the cores to which at least one partition is attached.
     fn leaders(&self) -> BTreeSet<Leader> {
         self.cursors.values().filter_map(|c| c.leader).collect()
     }
 
-    /// Each subscription's share of the buffer.
-    fn window(&self) -> u64 {
+    /// Returns each subscription's share of the buffer.
+    fn window/*>window_bytes*/(&self) -> u64 {
         let leaders = self.leaders().len() as u64;
         (self.options.buffer_bytes / leaders.max(1)).max(1)
     }
 
-    /// Starts, or starts again, the subscription of all partitions that a core leads.
+    /// Starts or restarts the subscription for all partitions that a core leads. Without a
+    /// connection, starts to connect instead.
     fn subscribe(&mut self, leader: Leader) {
         self.interrupt(leader);
-        let mine = self
+        let attached = self
             .cursors
             .iter()
             .filter(|(_, c)| c.leader == Some(leader));
-        let parts = mine.filter_map(|(at, cursor)| {
+        let parts = attached.filter_map(|(partition, cursor)| {
             Some(From {
-                topic: self.sources.get(&at.topic)?.id(),
-                at: at.clone(),
+                topic: self.sources.get(&partition.topic)?.id(),
+                at: partition.clone(),
                 offset: cursor.fetch_from,
             })
         });
@@ -77,49 +83,51 @@ impl State {
         if parts.is_empty() {
             return;
         }
-        let open = self.connections.get(&leader);
-        let Some(connection) = open.filter(|open| !open.is_ended()).cloned() else {
+        let existing = self.connections.get(&leader);
+        let Some(connection) = existing.filter(|existing| !existing.is_ended()).cloned() else {
             return self.open(leader);
         };
         tracing::debug!(?leader, partitions = parts.len(), "subscribing");
         self.serial += 1;
         let window = self.window();
-        // What is buffered still takes its room, and gives it back to this subscription.
-        let mine = self.buffered.iter().filter(|b| b.leader == leader);
-        let credit = window.saturating_sub(mine.map(|b| b.held).sum());
-        let begun = Subscription::begin(
+        // Batches that are still buffered count against the window. Their credit goes to the new
+        // subscription once they are consumed.
+        let buffered = self.buffered.iter().filter(|batches| batches.leader == leader);
+        let credit = window.saturating_sub(buffered.map(|batches| batches.held).sum());
+        let started = Subscription::begin(
             connection,
             self.options.isolation,
             &parts,
-            (credit, window),
+            FlowControl { credit_bytes: credit, window_bytes: window },
             self.serial,
             self.inbox.report.clone(),
         );
-        match begun {
+        match started {
             Ok(subscription) => drop(self.subscriptions.insert(leader, subscription)),
-            // Told like a connection that could not be made.
+            // Handle it like a failure to connect.
             Err(error) => drop(self.inbox.report.send(Event::Opened(leader, Err(error)))),
         }
     }
 
-    /// Ends a subscription, so that its frames under way count no more.
-    pub(super) fn interrupt(&mut self, leader: Leader) {
+    /// Ends the subscription at a core. Its frames in flight will be ignored.
+    pub(super) fn interrupt/*>cancel_subscription*/(&mut self, leader: Leader) {
         if let Some(old) = self.subscriptions.remove(&leader) {
             old.end();
         }
     }
 
-    /// No subscription has this core's partitions any more.
-    pub(super) fn detach(&mut self, leader: Leader) {
+    /// Ends the subscription at a core, and leaves its partitions without a leader.
+    pub(super) fn detach/*>detach_leader*/(&mut self, leader: Leader) {
         self.interrupt(leader);
-        let mine = self
+        let attached = self
             .cursors
             .values_mut()
             .filter(|c| c.leader == Some(leader));
-        mine.for_each(|cursor| cursor.leader = None);
+        attached.for_each(|cursor| cursor.leader = None);
     }
 
-    fn open(&mut self, leader: Leader) {
+    /// Spawns a task that connects to `leader`, unless one is running.
+    fn open/*>start_connecting*/(&mut self, leader: Leader) {
         if !self.opening.insert(leader) {
             return;
         }
@@ -128,13 +136,15 @@ impl State {
             .spawn(async move { Event::Opened(leader, client.open(leader).await) });
     }
 
-    pub(super) fn opened(
+    /// Subscribes on a new connection. After a failure, detaches the core's partitions and
+    /// schedules a retry.
+    pub(super) fn opened/*>handle_connect_finished*/(
         &mut self,
         leader: Leader,
-        opened: Result<Connection, Error>,
+        result: Result<Connection, Error>,
     ) -> Result<(), Error> {
         self.opening.remove(&leader);
-        match opened {
+        match result {
             Ok(connection) => {
                 self.connections.insert(leader, connection);
                 self.subscribe(leader);
@@ -147,18 +157,19 @@ impl State {
         }
     }
 
-    /// The partitions that wait for a subscription.
-    fn detached(&self) -> impl Iterator<Item = &TopicPartition> {
+    /// Returns the active partitions that are in no subscription.
+    fn detached/*>detached_partitions*/(&self) -> impl Iterator<Item = &TopicPartition> {
         let active = self.cursors.iter().filter(|(_, c)| c.is_active());
-        active.filter(|(_, c)| c.leader.is_none()).map(|(at, _)| at)
+        active.filter(|(_, c)| c.leader.is_none()).map(|(partition, _)| partition)
     }
 
-    /// Looks where the detached partitions are, after a pause.
-    pub(super) fn find(&mut self) {
+    /// Schedules a refresh of the detached partitions' routes after a back-off, unless one is
+    /// pending.
+    pub(super) fn find/*>schedule_refresh*/(&mut self) {
         if std::mem::replace(&mut self.finding, true) {
             return;
         }
-        let pause = self.trouble.as_mut().map(|trouble| trouble.pauses.draw());
+        let pause = self.trouble.as_mut().map(|streak| streak.pauses.draw());
         let pause = pause.unwrap_or(self.client.options().backoff_min);
         self.inbox.spawn(async move {
             sleep(pause).await;
@@ -166,19 +177,20 @@ impl State {
         });
     }
 
-    /// The topics are chosen after the pause, so that all that have failed together are asked for together.
-    pub(super) fn find_now(&mut self) {
-        let names: BTreeSet<Arc<str>> = self.detached().map(|at| Arc::clone(&at.topic)).collect();
-        let mut works = Vec::new();
+    /// Spawns the refresh of all topics that have detached partitions. They are chosen after the
+    /// pause, so that topics that failed together are refreshed together.
+    pub(super) fn find_now/*>start_refresh*/(&mut self) {
+        let names: BTreeSet<Arc<str>> = self.detached().map(|partition| Arc::clone(&partition.topic)).collect();
+        let mut refreshes = Vec::new();
         for name in names {
             let client = self.client.clone();
-            let is_in_doubt = self
+            let has_refresh_failed = self
                 .sources
                 .get(&name)
                 .is_some_and(|source| source.is_in_doubt);
-            works.push(async move {
-                // Only an answer ends a doubt, and `refresh` may count on a push instead.
-                let refreshed = if is_in_doubt {
+            refreshes.push(async move {
+                // Only a response can clear a failed refresh, so don't rely on a push then.
+                let refreshed = if has_refresh_failed {
                     client.find(Wanted::Named(&name)).await.map(drop)
                 } else {
                     client.refresh(&name).await
@@ -188,13 +200,15 @@ impl State {
         }
         let client = self.client.clone();
         self.inbox
-            .spawn(async move { Event::Found(concurrently(&client, works).await) });
+            .spawn(async move { Event::Found(concurrently(&client, refreshes).await) });
     }
 
-    pub(super) fn found(&mut self, found: Result<Vec<Refreshed>, Error>) -> Result<(), Error> {
+    /// Applies the refreshed routes, drops deleted topics that matched a pattern, and schedules a
+    /// retry if failures remain.
+    pub(super) fn found/*>handle_refresh_finished*/(&mut self, outcomes: Result<Vec<Refreshed>, Error>) -> Result<(), Error> {
         self.finding = false;
         let mut failures = Vec::new();
-        for (name, refreshed) in found? {
+        for (name, refreshed) in outcomes? {
             let Some(source) = self.sources.get_mut(&name) else {
                 continue;
             };
@@ -213,14 +227,16 @@ impl State {
         }
         self.attach();
         // A partition without a leader is a failure like any other.
-        let why = |at: &TopicPartition| self.sources.get(&at.topic)?.leader(at.partition).err();
-        failures.extend(self.detached().filter_map(why).find(Error::is_retriable));
+        let leader_error = |key: &TopicPartition| self.sources.get(&key.topic)?.leader(key.partition).err();
+        failures.extend(self.detached().filter_map(leader_error).find(Error::is_retriable));
+        // `false` sorts first, so an error that is not retriable wins.
         let worst = failures.into_iter().min_by_key(Error::is_retriable);
         worst.map_or(Ok(()), |error| self.stumble(error))
     }
 
-    /// Waits for a topic's next change. New partitions are also asked for now and then, because old brokers push nothing.
-    pub(super) fn await_routes(&mut self, name: Arc<str>) {
+    /// Spawns a task that reports a topic's next change of routes. It also polls for new
+    /// partitions, because old brokers push nothing.
+    pub(super) fn await_routes/*>spawn_route_watcher*/(&mut self, name: Arc<str>) {
         let Some(source) = self.sources.get_mut(&name) else {
             return;
         };
@@ -228,7 +244,7 @@ impl State {
         let grows = source.scope.grows();
         let client = self.client.clone();
         let watcher = self.inbox.spawn(async move {
-            let ask = async {
+            let poll_metadata = async {
                 loop {
                     sleep(client.options().metadata_age_max).await;
                     // A failure that matters also fails a subscription.
@@ -237,43 +253,44 @@ impl State {
             };
             tokio::select! {
                 () = change => {}
-                () = ask, if grows => {}
+                () = poll_metadata, if grows => {}
             }
             Event::Rerouted(Arc::clone(&name))
         });
         source.set_watcher(Some(watcher));
     }
 
-    /// Takes a topic's latest routes.
-    pub(super) fn follow(&mut self, name: &Arc<str>) {
+    /// Applies a topic's latest routes, and adds cursors for new partitions. A topic that was
+    /// created again is read from offset 0.
+    pub(super) fn follow/*>apply_latest_routes*/(&mut self, name: &Arc<str>) {
         let Some(source) = self.sources.get_mut(name) else {
             return;
         };
-        let before = source.id();
+        let previous_id = source.id();
         source.topic = source.followed.latest();
         source.is_in_doubt = false;
         self.must_attach = true;
         let grows = source.scope.grows();
         if grows {
             for partition in &source.topic.partitions {
-                let at = TopicPartition::new(Arc::clone(name), partition.index);
+                let key = TopicPartition::new(Arc::clone(name), partition.index);
                 self.cursors
-                    .entry(at)
+                    .entry(key)
                     .or_insert_with(|| Cursor::new(Offset(0)));
             }
         }
-        if source.id() == before {
+        if source.id() == previous_id {
             return;
         }
-        // The topic was deleted, and another one has its name: all that it has is new.
+        // The topic was deleted and created again, so all its records are new.
         tracing::info!(topic = %name, "the topic was created again, and is read from its start");
         let topic = source.topic.clone();
-        let all: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
-        for at in &all {
-            if grows && topic.partition(at.partition).is_none() {
-                self.remove(at)
+        let partitions: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
+        for key in &partitions {
+            if grows && topic.partition(key.partition).is_none() {
+                self.remove(key)
             } else {
-                self.move_to(at, Offset(0))
+                self.move_to(key, Offset(0))
             }
         }
     }

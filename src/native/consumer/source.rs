@@ -1,4 +1,4 @@
-//! A topic that is read, and how its reading starts.
+//! A topic that a consumer reads, and the lookup of its start offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,47 +14,50 @@ use crate::offsets::Position;
 use crate::topics::{Leader, Topic};
 use crate::{Client, Error, Kind};
 
-/// Which partitions of a topic are read.
+/// The partitions of a topic that a consumer reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Scope {
-    /// Those that are added later, too.
+pub(super) enum Scope/*>PartitionScope*/ {
+    /// All partitions, including those that are added later.
     All,
-    /// As `All`, but only until the topic is deleted.
+    /// All partitions of a topic that matched a pattern, until the topic is deleted.
     Matched,
+    /// The partitions that the application has named.
     Chosen(BTreeSet<PartitionIndex>),
-    /// Those that a group assigns. A later topic of the same name is not read.
+    /// The partitions that a consumer group assigns. A later topic of the same name is not read.
     Assigned(TopicId),
 }
 
 impl Scope {
-    pub(super) fn grows(&self) -> bool {
+    pub(super) fn grows/*>includes_new_partitions*/(&self) -> bool {
         matches!(self, Self::All | Self::Matched)
     }
 }
 
-pub(super) struct Source {
-    pub followed: Followed,
-    /// As `followed` last gave it.
+/// A topic that a consumer reads, with its current routes.
+pub(super) struct Source/*>SourceTopic*/ {
+    pub followed/*>watched*/: Followed,
+    /// The routes as they were last taken from the watch.
     pub topic: Topic,
     pub scope: Scope,
-    /// Asking for its routes has failed. Until that works, its failed partitions disturb no subscription.
-    pub is_in_doubt: bool,
-    /// The task that waits for its next change.
+    /// Whether the last refresh of the routes failed. Until one succeeds, the topic's failed
+    /// partitions join no subscription.
+    pub is_in_doubt/*>has_refresh_failed*/: bool,
+    /// The task that waits for the next change of routes.
     watcher: Option<AbortHandle>,
 }
 
 impl Source {
-    pub(super) fn new(mut followed: Followed, scope: Scope) -> Self {
+    pub(super) fn new(mut watched: Followed, scope: Scope) -> Self {
         Self {
-            topic: followed.latest(),
-            followed,
+            topic: watched.latest(),
+            followed: watched,
             scope,
             is_in_doubt: false,
             watcher: None,
         }
     }
 
-    /// The topic to which the cursors' offsets belong.
+    /// Returns the id of the topic to which the cursors' offsets belong.
     pub(super) fn id(&self) -> TopicId {
         match self.scope {
             Scope::Assigned(id) => id,
@@ -62,11 +65,14 @@ impl Source {
         }
     }
 
+    /// Returns a partition's leader. Fails if it has none, or if the routes belong to another topic
+    /// of this name.
     pub(super) fn leader(&self, partition: PartitionIndex) -> Result<Leader, Error> {
         self.topic.check_id(self.id())?;
         self.topic.leader(partition)
     }
 
+    /// Replaces the task that waits for route changes, and aborts the previous one.
     pub(super) fn set_watcher(&mut self, watcher: Option<AbortHandle>) {
         if let Some(old) = std::mem::replace(&mut self.watcher, watcher) {
             old.abort();
@@ -80,17 +86,18 @@ impl Drop for Source {
     }
 }
 
-/// A topic that is to be read.
+/// A topic to read, before its routes and start offsets are looked up.
 #[derive(Clone)]
-pub(super) struct Plan {
+pub(super) struct Plan/*>TopicReadPlan*/ {
     pub topic: String,
     pub scope: Scope,
-    /// The other partitions start where the options say.
+    /// Explicit start offsets. The other partitions start at the position in the consumer's
+    /// options.
     pub positions: BTreeMap<PartitionIndex, Offset>,
 }
 
 /// A topic, with the first offset to read of each partition.
-pub(super) struct Start {
+pub(super) struct Start/*>ResolvedTopic*/ {
     pub source: Source,
     pub positions: BTreeMap<PartitionIndex, Offset>,
 }
@@ -104,54 +111,59 @@ impl Plan {
         }
     }
 
+    /// Starts to watch the topic, and looks up the start offset of each partition.
     pub(super) async fn resolve(&self, client: &Client, options: Options) -> Result<Start, Error> {
-        let followed = client.follow(Wanted::Named(&self.topic)).await?;
-        let source = Source::new(followed, self.scope.clone());
-        let wanted = self.wanted(&source.topic, options.start);
+        let watched = client.follow(Wanted::Named(&self.topic)).await?;
+        let source = Source::new(watched, self.scope.clone());
+        let starts = self.wanted(&source.topic, options.start);
         let isolation = options.lookup_isolation();
         let positions = client
-            .offsets_under(&self.topic, &wanted, isolation)
+            .offsets_under(&self.topic, &starts, isolation)
             .await?;
         Ok(Start { source, positions })
     }
 
-    /// A topic that has matched a pattern and is gone by now is left out.
+    /// Resolves the plans concurrently. A topic that matched a pattern and was deleted since is
+    /// left out.
     pub(super) async fn resolve_all(
         plans: Vec<Self>,
         client: &Client,
         options: Options,
     ) -> Vec<Result<Start, Error>> {
-        let mut works = Vec::new();
+        let mut lookups = Vec::new();
         for plan in plans {
             let client = client.clone();
-            works.push(async move {
+            lookups.push(async move {
                 match plan.resolve(&client, options).await {
                     Err(error) if plan.scope == Scope::Matched && error.is_unknown_topic() => None,
                     outcome => Some(outcome),
                 }
             });
         }
-        match concurrently(client, works).await {
+        match concurrently(client, lookups).await {
             Ok(outcomes) => outcomes.into_iter().flatten().collect(),
             Err(error) => vec![Err(error)],
         }
     }
 
-    fn wanted(&self, topic: &Topic, start: Position) -> BTreeMap<PartitionIndex, Position> {
-        let place = |partition: PartitionIndex| {
-            let given = self.positions.get(&partition).copied();
-            (partition, given.map_or(start, Position::Offset))
+    /// Returns the start of each partition in scope: its explicit offset, or else `start`.
+    fn wanted/*>start_positions*/(&self, topic: &Topic, start: Position) -> BTreeMap<PartitionIndex, Position> {
+        let with_start = |partition: PartitionIndex| {
+            let explicit = self.positions.get(&partition).copied();
+            (partition, explicit.map_or(start, Position::Offset))
         };
         match &self.scope {
-            Scope::Chosen(some) => some.iter().copied().map(place).collect(),
-            _ => topic.partitions.iter().map(|p| place(p.index)).collect(),
+            Scope::Chosen(chosen) => chosen.iter().copied().map(with_start).collect(),
+            _ => topic.partitions.iter().map(|p| with_start(p.index)).collect(),
         }
     }
 }
 
 impl Topic {
+    /// Checks that this topic has the expected id.
+    ///
     /// # Errors
-    /// The name belongs to another topic than the one with this id. That passes: one of the two is outdated.
+    /// If the ids differ. The error is retriable, because one of the two is outdated.
     pub(crate) fn check_id(&self, id: TopicId) -> Result<(), Error> {
         if self.id == id {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What a consumer knows, and what it does with what it is told.
+//! The state of a consumer, and its handling of events.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,35 +26,41 @@ use crate::{Client, Error, Kind, TopicPartition};
 
 /// How often the topics are listed for a pattern. Brokers push only the changes of topics that a client names.
 const SEARCH_INTERVAL_MAX: Duration = Duration::from_secs(2);
-/// Of how many dropped topics the cursors are kept.
+/// The maximum number of dropped topics whose cursors are kept.
 const DROPPED_TOPICS_MAX: usize = 1024;
 
-/// A series of failures without a success.
-pub(super) struct Trouble {
+/// The back-off state during a series of failures without a success.
+pub(super) struct Trouble/*>FailureStreak*/ {
     pub pauses: Pauses,
-    until: Instant,
+    /// The time from which a retriable error is returned to the application.
+    until/*>report_at*/: Instant,
 }
 
+/// The engine behind every kind of consumer: cursors, subscriptions and buffered batches.
+///
 /// A caller that adds, removes or moves partitions calls [`State::attach`] once afterwards.
-pub(crate) struct State {
+pub(crate) struct State/*>ConsumerEngine*/ {
     pub(super) client: Client,
     pub(super) options: Options,
-    /// The topic of each cursor is here.
+    /// The topics that are read, by name. Each cursor's topic has an entry.
     pub(super) sources: BTreeMap<Arc<str>, Source>,
     pub(super) cursors: BTreeMap<TopicPartition, Cursor>,
-    /// See [`State::drop_topic`]. The oldest is first.
-    dropped: VecDeque<(TopicId, Vec<(TopicPartition, Cursor)>)>,
+    /// The cursors of topics that seemed deleted, oldest first. See [`State::drop_topic`].
+    dropped/*>dropped_topics*/: VecDeque<(TopicId, Vec<(TopicPartition, Cursor)>)>,
     pub(super) connections: BTreeMap<Leader, Connection>,
-    pub(super) opening: BTreeSet<Leader>,
+    /// The cores to which a connection is being opened.
+    pub(super) opening/*>connecting*/: BTreeSet<Leader>,
     pub(super) subscriptions: BTreeMap<Leader, Subscription>,
+    /// The received batches that are not decoded yet, in order of arrival.
     pub(super) buffered: VecDeque<Buffered>,
     pub(super) current: Current,
-    /// Numbers the subscriptions and the lookups.
-    pub(super) serial: u64,
-    pub(super) finding: bool,
-    /// An event has left its [`State::attach`] to the last one of its burst.
-    pub(super) must_attach: bool,
-    pub(super) trouble: Option<Trouble>,
+    /// The last number that was given to a subscription or an offset lookup.
+    pub(super) serial/*>last_serial*/: u64,
+    /// Whether a refresh of routes is scheduled or running.
+    pub(super) finding/*>is_refreshing*/: bool,
+    /// Whether a [`State::attach`] was deferred to the last event of a burst.
+    pub(super) must_attach/*>needs_sync*/: bool,
+    pub(super) trouble/*>failure_streak*/: Option<Trouble>,
     pub(super) inbox: Inbox,
 }
 
@@ -79,13 +85,14 @@ impl State {
         }
     }
 
-    /// Reads a topic, in place of any other of its name.
-    pub(super) fn add(&mut self, Start { source, positions }: Start) {
+    /// Starts to read a topic, replacing any other of the same name. A dropped topic with the same
+    /// id resumes at its old cursors.
+    pub(super) fn add/*>add_topic*/(&mut self, Start { source, positions }: Start) {
         let name: Arc<str> = source.topic.name.as_str().into();
         self.remove_topic(&name);
         for (partition, offset) in positions {
-            let at = TopicPartition::new(Arc::clone(&name), partition);
-            self.cursors.insert(at, Cursor::new(offset));
+            let key = TopicPartition::new(Arc::clone(&name), partition);
+            self.cursors.insert(key, Cursor::new(offset));
         }
         let earlier = self.dropped.iter().position(|(id, _)| *id == source.id());
         if let Some((_, cursors)) = earlier.and_then(|index| self.dropped.remove(index)) {
@@ -95,42 +102,44 @@ impl State {
         self.await_routes(name);
     }
 
-    /// Reads one more partition of the topic with this id.
+    /// Starts to read a partition that the group has assigned, at offset `from`.
     pub(crate) fn assign(
         &mut self,
-        at: &TopicPartition,
+        topic_partition: &TopicPartition,
         id: TopicId,
-        followed: Followed,
+        watched: Followed,
         from: Offset,
     ) {
-        if self.sources.get(&at.topic).map(Source::id) == Some(id) {
-            self.cursors.insert(at.clone(), Cursor::new(from));
+        if self.sources.get(&topic_partition.topic).map(Source::id) == Some(id) {
+            self.cursors.insert(topic_partition.clone(), Cursor::new(from));
         } else {
             self.add(Start {
-                source: Source::new(followed, Scope::Assigned(id)),
-                positions: BTreeMap::from([(at.partition, from)]),
+                source: Source::new(watched, Scope::Assigned(id)),
+                positions: BTreeMap::from([(topic_partition.partition, from)]),
             });
         }
     }
 
-    /// A topic is followed no longer once its last partition has gone.
-    pub(crate) fn remove(&mut self, at: &TopicPartition) {
-        self.discard(at);
-        self.cursors.remove(at);
-        if self.partitions_of(&at.topic).next().is_none() {
-            self.sources.remove(&at.topic);
+    /// Stops reading a partition. The topic is no longer watched once its last partition is
+    /// removed.
+    pub(crate) fn remove/*>remove_partition*/(&mut self, partition: &TopicPartition) {
+        self.discard(partition);
+        self.cursors.remove(partition);
+        if self.partitions_of(&partition.topic).next().is_none() {
+            self.sources.remove(&partition.topic);
         }
         self.end_trouble_if_attached();
     }
 
-    /// Removes a topic that a node doesn't know. That node may only lag, so the same id resumes if it is added again.
+    /// Removes a topic that a node reports as unknown, but keeps its cursors. The node may only
+    /// lag, so a topic with the same id resumes if it is added again.
     pub(super) fn drop_topic(&mut self, name: &Arc<str>, id: TopicId) {
-        let all: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
+        let partitions: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
         let mut cursors = Vec::new();
-        for at in &all {
-            self.discard(at);
-            cursors.extend(self.cursors.remove_entry(at));
-            self.remove(at);
+        for partition in &partitions {
+            self.discard(partition);
+            cursors.extend(self.cursors.remove_entry(partition));
+            self.remove(partition);
         }
         if self.dropped.len() == DROPPED_TOPICS_MAX {
             self.dropped.pop_front();
@@ -139,26 +148,27 @@ impl State {
     }
 
     fn remove_topic(&mut self, name: &Arc<str>) {
-        let all: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
-        all.iter().for_each(|at| self.remove(at));
+        let partitions: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
+        partitions.iter().for_each(|partition| self.remove(partition));
     }
 
     pub(super) fn partitions_of(&self, name: &Arc<str>) -> impl Iterator<Item = &TopicPartition> {
-        let at = |index| TopicPartition::new(Arc::clone(name), PartitionIndex(index));
-        self.cursors.range(at(0)..=at(i32::MAX)).map(|(at, _)| at)
+        let key = |index| TopicPartition::new(Arc::clone(name), PartitionIndex(index));
+        self.cursors.range(key(0)..=key(i32::MAX)).map(|(partition, _)| partition)
     }
 
-    /// Looks for new topics that match, again and again. They are read from their first records.
-    pub(super) fn search_later(&mut self, pattern: Pattern) {
+    /// Schedules the next search for new topics that match `pattern`. They are read from their
+    /// first records.
+    pub(super) fn search_later/*>schedule_search*/(&mut self, pattern: Pattern) {
         let client = self.client.clone();
-        let known: BTreeSet<String> = self.sources.keys().map(ToString::to_string).collect();
+        let known_topics: BTreeSet<String> = self.sources.keys().map(ToString::to_string).collect();
         let options = Options {
             start: Position::Earliest,
             ..self.options
         };
         self.inbox.spawn(async move {
             sleep(SEARCH_INTERVAL_MAX.min(client.options().metadata_age_max)).await;
-            let starts = match pattern.search(&client, &known).await {
+            let starts = match pattern.search(&client, &known_topics).await {
                 Ok(plans) => Plan::resolve_all(plans, &client, options).await,
                 Err(error) => vec![Err(error)],
             };
@@ -166,7 +176,8 @@ impl State {
         });
     }
 
-    fn matched(
+    /// Starts to read the newly matching topics, and schedules the next search.
+    fn matched/*>handle_search_finished*/(
         &mut self,
         pattern: Pattern,
         starts: Vec<Result<Start, Error>>,
@@ -186,9 +197,11 @@ impl State {
         outcome
     }
 
+    /// Handles one event from a background task or a connection.
+    ///
     /// # Errors
-    /// What the caller is to know. The consumer stays usable, and tries again.
-    pub(super) fn take(&mut self, event: Event) -> Result<(), Error> {
+    /// An error that the application should see. The consumer stays usable, and retries.
+    pub(super) fn take/*>handle_event*/(&mut self, event: Event) -> Result<(), Error> {
         let is_frame = matches!(event, Event::Frame { .. });
         let outcome = match event {
             Event::Frame { generation, frame } => self.take_frame(generation, frame),
@@ -197,59 +210,64 @@ impl State {
                 self.find_now();
                 Ok(())
             }
-            Event::Found(found) => self.found(found),
+            Event::Found(outcomes) => self.found(outcomes),
             Event::Rerouted(name) => {
                 self.trouble = None;
                 self.follow(&name);
                 self.await_routes(name);
                 Ok(())
             }
-            Event::Located(at, lookup, located) => self.located(&at, lookup, located),
+            Event::Located(partition, lookup_id, offset) => self.located(&partition, lookup_id, offset),
             Event::Matched(pattern, starts) => self.matched(pattern, starts),
         };
-        // A node that fails moves hundreds of topics at once, and a connection may have only 64 subscriptions.
+        // Update the subscriptions once per burst of events. A node that fails moves hundreds of
+        // topics at once, and a connection may have only 64 subscriptions.
         if self.must_attach && (is_frame || self.inbox.events.is_empty()) {
             self.attach();
         }
         outcome
     }
 
-    /// Something went wrong: it is tried again, and told once retries have lasted too long.
-    pub(super) fn stumble(&mut self, error: Error) -> Result<(), Error> {
-        tracing::debug!(%error, "reading has failed, and is tried again");
+    /// Schedules a retry after a failure. Returns the error if it is not retriable, or once
+    /// failures have lasted for `retry_for`.
+    pub(super) fn stumble/*>retry_or_report*/(&mut self, error: Error) -> Result<(), Error> {
+        tracing::debug!(%error, "reading failed, retrying");
         let options = self.client.options();
-        let trouble = self.trouble.get_or_insert_with(|| Trouble {
+        let streak = self.trouble.get_or_insert_with(|| Trouble {
             pauses: pauses(options),
             until: Instant::now() + options.retry_for,
         });
-        let over = Instant::now() >= trouble.until;
-        let tell = over || !error.is_retriable();
-        if over {
-            trouble.until = Instant::now() + options.retry_for;
+        let is_overdue = Instant::now() >= streak.until;
+        let must_report = is_overdue || !error.is_retriable();
+        if is_overdue {
+            streak.until = Instant::now() + options.retry_for;
         }
         self.find();
-        if tell { Err(error) } else { Ok(()) }
+        if must_report { Err(error) } else { Ok(()) }
     }
 
-    fn take_frame(&mut self, generation: u64, frame: Result<Reply, Error>) -> Result<(), Error> {
-        let mut all = self.subscriptions.iter();
-        let Some((leader, subscription)) = all.find(|(_, s)| s.generation == generation) else {
-            // An older subscription's.
+    /// Buffers the batches of a subscription's frame, and handles its errors.
+    fn take_frame/*>handle_frame*/(&mut self, generation: u64, frame: Result<Reply, Error>) -> Result<(), Error> {
+        let mut subscriptions = self.subscriptions.iter();
+        let Some((leader, subscription)) = subscriptions.find(|(_, s)| s.generation == generation) else {
+            // The frame belongs to a subscription that was cancelled.
             return Ok(());
         };
         let leader = *leader;
-        let more = frame.as_ref().is_ok_and(Reply::has_more);
+        let has_more = frame.as_ref().is_ok_and(Reply::has_more);
         let parts = match frame.and_then(|reply| subscription.read(leader, &reply)) {
             Ok(parts) => parts,
             Err(error) => {
                 self.detach(leader);
-                // This connection has one subscription, so the others have been ended, and the broker soon knows.
-                let is_passing = error.is_too_many_subscriptions();
-                let told = self.stumble(error);
-                return if is_passing { Ok(()) } else { told };
+                // This connection has one live subscription. The broker still counts cancelled
+                // ones, and will soon read their Unsubscribe requests.
+                let is_transient = error.is_too_many_subscriptions();
+                let reported = self.stumble(error);
+                return if is_transient { Ok(()) } else { reported };
             }
         };
-        // Each try of a refused partition restarts the subscription of the others, so its pauses must grow.
+        // Each retry of a rejected partition restarts the subscription of the others, so the
+        // back-off must keep growing.
         let is_refused = |part: &Part| part.error.as_ref().is_err_and(|e| !e.is_retriable());
         if !parts.iter().any(is_refused) {
             self.end_trouble_if_attached();
@@ -273,27 +291,29 @@ impl State {
                 Err(error) => outcome = self.part_failed(&part.buffered.at, error).and(outcome),
             }
         }
-        if !more {
-            // The broker has ended it.
+        if !has_more {
+            // The broker has ended the subscription.
             self.detach(leader);
             self.find();
         }
         outcome
     }
 
-    /// One leader that is well says nothing about the others, so each partition must have a subscription.
-    fn end_trouble_if_attached(&mut self) {
+    /// Ends the failure streak if every partition is paused or subscribed. One healthy leader
+    /// proves nothing about the others.
+    fn end_trouble_if_attached/*>reset_backoff_if_healthy*/(&mut self) {
         let is_subscribed = |leader: Leader| self.subscriptions.contains_key(&leader);
-        let is_well =
+        let is_healthy =
             |cursor: &Cursor| cursor.is_paused || cursor.leader.is_some_and(is_subscribed);
-        if self.trouble.is_some() && self.cursors.values().all(is_well) {
+        if self.trouble.is_some() && self.cursors.values().all(is_healthy) {
             self.trouble = None;
         }
     }
 
-    /// The subscription goes on without this partition.
-    fn part_failed(&mut self, at: &TopicPartition, error: Error) -> Result<(), Error> {
-        let (Some(cursor), Some(source)) = (self.cursors.get_mut(at), self.sources.get(&at.topic))
+    /// Detaches a partition that has failed, while its subscription continues. Starts an offset
+    /// reset if the policy allows one, and otherwise schedules a retry.
+    fn part_failed/*>handle_partition_error*/(&mut self, topic_partition: &TopicPartition, error: Error) -> Result<(), Error> {
+        let (Some(cursor), Some(source)) = (self.cursors.get_mut(topic_partition), self.sources.get(&topic_partition.topic))
         else {
             return Ok(());
         };
@@ -305,48 +325,50 @@ impl State {
             _ => return self.stumble(error),
         };
         let offset = cursor.fetch_from.0;
-        tracing::warn!(partition = %at, offset, to = ?position, "the offset is out of range");
+        tracing::warn!(partition = %topic_partition, offset, to = ?position, "the offset is out of range");
         self.serial += 1;
-        let lookup = self.serial;
+        let lookup_id = self.serial;
         let isolation = self.options.lookup_isolation();
-        cursor.lookup = Some(lookup);
+        cursor.lookup = Some(lookup_id);
         let client = self.client.clone();
         let topic = source.topic.clone();
-        let at = at.clone();
+        let topic_partition = topic_partition.clone();
         self.inbox.spawn(async move {
             let located = client
-                .look_up_one(&topic, at.partition, position, isolation)
+                .look_up_one(&topic, topic_partition.partition, position, isolation)
                 .await;
-            Event::Located(at, lookup, located)
+            Event::Located(topic_partition, lookup_id, located)
         });
         Ok(())
     }
 
-    fn located(
+    /// Completes an offset reset: moves the cursor to the offset that was looked up, unless the
+    /// lookup is obsolete.
+    fn located/*>handle_lookup_finished*/(
         &mut self,
-        at: &TopicPartition,
-        lookup: u64,
-        located: Result<Offset, Error>,
+        partition: &TopicPartition,
+        lookup_id: u64,
+        result: Result<Offset, Error>,
     ) -> Result<(), Error> {
-        let cursor = self.cursors.get_mut(at);
-        let Some(cursor) = cursor.filter(|cursor| cursor.lookup == Some(lookup)) else {
-            // The caller has gone elsewhere meanwhile.
+        let cursor = self.cursors.get_mut(partition);
+        let Some(cursor) = cursor.filter(|cursor| cursor.lookup == Some(lookup_id)) else {
+            // The application has moved or removed the partition meanwhile.
             return Ok(());
         };
         cursor.lookup = None;
-        match located {
+        match result {
             Ok(offset) => {
                 cursor.reset = Some(Reset {
                     from: cursor.fetch_from,
                     to: offset,
                     delivered: cursor.decoded,
                 });
-                // Nothing is buffered when an event is taken.
+                // There is nothing to discard: events are handled only while nothing is buffered.
                 cursor.seek(offset);
                 self.must_attach = true;
                 Ok(())
             }
-            // The offset is out of range still, so it comes here again.
+            // The offset is still out of range, so the retry starts another lookup.
             Err(error) => self.stumble(error),
         }
     }

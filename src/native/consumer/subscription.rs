@@ -14,51 +14,68 @@ use crate::reply::Reply;
 use crate::topics::Leader;
 use crate::{Error, Isolation, Kind, TopicPartition};
 
-/// What one frame may have, and of one partition. Smaller than the buffer, so that partitions take
-/// turns.
+/// The maximum payload of one frame, and of one partition in it. It is smaller than the buffer, so
+/// that partitions take turns.
 const FRAME_BYTES_MAX: u64 = 1 << 20;
 
+/// Credit is returned in this many steps per window. A Credit request per batch would cost more
+/// than it gains.
+const CREDIT_STEPS_PER_WINDOW: u64 = 4;
+
+/// A stream of record batches that one core pushes for a set of partitions, limited by credit.
 pub(super) struct Subscription {
     connection: Connection,
+    /// The correlation id of the Subscribe request.
     id: u64,
+    /// The negotiated version of Subscribe.
     version: u16,
-    /// Which frames are this one's.
+    /// The number that tags this subscription's frames in the consumer's queue.
     pub generation: u64,
-    pub parts: Vec<TopicPartition>,
-    /// The room that it was given, in all.
-    pub window: u64,
-    /// Room that is free again and was not given back yet.
-    owed: u64,
+    /// The partitions in request order. Frames refer to them by index.
+    pub parts/*>partitions*/: Vec<TopicPartition>,
+    /// This subscription's share of the consumer's buffer.
+    pub window/*>window_bytes*/: u64,
+    /// Consumed bytes that were not yet returned to the broker as credit.
+    owed/*>owed_bytes*/: u64,
 }
 
-/// What a frame says of one partition.
-pub(super) struct Part {
+/// The flow-control limits with which a subscription starts.
+#[derive(Clone, Copy)]
+pub(super) struct FlowControl {
+    /// The bytes that the broker may send before it gets more credit.
+    pub credit_bytes: u64,
+    /// The subscription's share of the consumer's buffer.
+    pub window_bytes: u64,
+}
+
+/// One partition's batches, offsets and error from a subscription's frame.
+pub(super) struct Part/*>ReceivedPartition*/ {
     pub error: Result<(), Error>,
     pub high_watermark: Offset,
     pub log_start: Offset,
     pub buffered: Buffered,
 }
 
-/// Where to read from.
-pub(super) struct From {
-    pub topic: TopicId,
-    pub at: TopicPartition,
+/// A partition to subscribe to, and the offset to start at.
+pub(super) struct From/*>FetchPosition*/ {
+    pub topic/*>topic_id*/: TopicId,
+    pub at/*>topic_partition*/: TopicPartition,
     pub offset: Offset,
 }
 
 impl Subscription {
-    /// `credit` is what the broker may send before it is given more; `window` what it is out of.
-    pub(super) fn begin(
+    /// Sends a Subscribe request. Its frames go to `events`, tagged with `generation`.
+    pub(super) fn begin/*>start*/(
         connection: Connection,
         isolation: Isolation,
         parts: &[From],
-        (credit, window): (u64, u64),
+        flow: FlowControl,
         generation: u64,
-        report: UnboundedSender<Event>,
+        events: UnboundedSender<Event>,
     ) -> Result<Self, Error> {
-        let bytes_max = FRAME_BYTES_MAX.min(window.max(1));
+        let bytes_max = FRAME_BYTES_MAX.min(flow.window_bytes.max(1));
         let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX);
-        let each = parts.iter().map(|part| FetchPart {
+        let fetch_parts = parts.iter().map(|part| FetchPart {
             topic: part.topic.0,
             partition: part.at.partition.0,
             epoch: -1,
@@ -66,20 +83,20 @@ impl Subscription {
             bytes_max,
         });
         let request = SubscribeRequest {
-            credit_bytes: credit,
+            credit_bytes: flow.credit_bytes,
             bytes_max,
-            parts: each.collect(),
+            parts: fetch_parts.collect(),
         };
-        let answers = move |frame| {
-            // The consumer is gone if nobody takes it.
-            let _ = report.send(Event::Frame { generation, frame });
+        let on_frame = move |frame| {
+            // Sending fails only if the consumer was dropped.
+            let _ = events.send(Event::Frame { generation, frame });
         };
         let version = connection.hello().version(Api::Subscribe)?;
         if version == 1 && isolation == Isolation::Committed {
-            let context = "the broker does not tell which transactions were aborted";
+            let context = "the broker is too old to report which transactions were aborted";
             return Err(Error::new(Kind::Unsupported, context));
         }
-        let asked = |correlation| match version {
+        let encode_request = |correlation| match version {
             1 => encode(correlation, 0, &request, Vec::new()),
             _ => {
                 let mut request = v2::SubscribeRequest::from(request);
@@ -87,36 +104,38 @@ impl Subscription {
                 encode(correlation, 0, &request, Vec::new())
             }
         };
-        let id = connection.subscribe(asked, std::sync::Arc::new(answers))?;
+        let id = connection.subscribe(encode_request, std::sync::Arc::new(on_frame))?;
         Ok(Self {
             connection,
             id,
             version,
             generation,
             parts: parts.iter().map(|part| part.at.clone()).collect(),
-            window,
+            window: flow.window_bytes,
             owed: 0,
         })
     }
 
-    /// Room that is free again. Given back in quarters of the window: a frame of credit for each
-    /// batch would cost more than it brings.
-    pub(super) fn give_back(&mut self, bytes: u64) -> Result<(), Error> {
+    /// Records that `bytes` were consumed, and sends the collected credit once it reaches a quarter
+    /// of the window.
+    pub(super) fn give_back/*>return_credit*/(&mut self, bytes: u64) -> Result<(), Error> {
         self.owed += bytes;
-        if self.owed < (self.window / 4).max(1) {
+        if self.owed < (self.window / CREDIT_STEPS_PER_WINDOW).max(1) {
             return Ok(());
         }
         self.connection
             .credit(self.id, std::mem::take(&mut self.owed))
     }
 
-    pub(super) fn end(self) {
+    pub(super) fn end/*>unsubscribe*/(self) {
         self.connection.unsubscribe(self.id);
     }
 
+    /// Splits a frame into its partitions, without copying the batches.
+    ///
     /// # Errors
-    /// What ends the whole subscription.
-    pub(super) fn read(&self, leader: Leader, reply: &Reply) -> Result<Vec<Part>, Error> {
+    /// If the frame is invalid, or has an error for the whole subscription.
+    pub(super) fn read/*>decode_frame*/(&self, leader: Leader, reply: &Reply) -> Result<Vec<Part>, Error> {
         reply.expect(Api::Subscribe, self.version)?;
         let (error, sent) = match self.version {
             1 => {
@@ -132,43 +151,46 @@ impl Subscription {
         };
         check(error, "", || "subscribe".to_owned())?;
         let payload = reply.payload();
-        let places = sent.iter().map(|sent| sent.place);
-        check_places(places, reply.meta.header().payload_bytes)?;
-        let each = sent.into_iter().map(|sent| {
+        let ranges = sent.iter().map(|sent| sent.place);
+        check_places(ranges, reply.meta.header().payload_bytes)?;
+        let received = sent.into_iter().map(|sent| {
             let part = usize::try_from(sent.part).ok();
-            let at = part.and_then(|part| self.parts.get(part));
-            let at = at.ok_or_else(|| {
+            let partition = part.and_then(|part| self.parts.get(part));
+            let partition = partition.ok_or_else(|| {
                 Error::new(
                     Kind::Protocol,
-                    "the broker sends of what nobody subscribed to",
+                    "the broker sent a partition that is not in the subscription",
                 )
             })?;
             let begin = sent.place.position as usize;
             let bytes = payload.slice(begin..begin + sent.place.bytes as usize);
             let aborted = Aborted::new(sent.aborted);
             Ok(Part {
-                error: check(sent.error, "", || format!("read partition {at}")),
+                error: check(sent.error, "", || format!("read partition {partition}")),
                 high_watermark: sent.high_watermark,
                 log_start: sent.log_start,
-                buffered: Buffered::new(at.clone(), leader, bytes, aborted),
+                buffered: Buffered::new(partition.clone(), leader, bytes, aborted),
             })
         });
-        each.collect()
+        received.collect()
     }
 }
 
-/// What either version says of a part.
-struct Sent {
-    part: u32,
+/// One partition's entry in a Subscribe response of either version.
+struct Sent/*>PartitionHeader*/ {
+    /// The partition's index in the Subscribe request.
+    part/*>request_index*/: u32,
     error: i16,
     high_watermark: Offset,
     log_start: Offset,
-    place: Place,
+    /// The location of the partition's batches in the frame's payload.
+    place/*>payload_range*/: Place,
+    /// The first offset and the producer of each aborted transaction. Empty in version 1.
     aborted: Vec<(Offset, ProducerId)>,
 }
 
 impl Sent {
-    fn of_v1(sent: &v1::ArchivedSent) -> Self {
+    fn of_v1/*>from_v1*/(sent: &v1::ArchivedSent) -> Self {
         let fetched = &sent.fetched;
         Self {
             part: sent.part.to_native(),
@@ -183,7 +205,7 @@ impl Sent {
         }
     }
 
-    fn of_v2(sent: &v2::ArchivedSent) -> Self {
+    fn of_v2/*>from_v2*/(sent: &v2::ArchivedSent) -> Self {
         let fetched = &sent.fetched;
         let aborted = fetched.aborted.iter().map(|aborted| {
             let first = Offset(aborted.first.to_native());

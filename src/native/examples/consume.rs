@@ -1,13 +1,14 @@
-//! Prints records, and goes on where it stopped: `consume TOPIC FILE [HOST:PORT]`.
+//! Prints records, and resumes where it last stopped: `consume TOPIC FILE [HOST:PORT]`.
 //!
-//! How far it has come stands in FILE. It is written after the records were printed: killed in
-//! between, it prints some of them again, and leaves none out.
+//! The positions are stored in FILE after the records were printed. If the program is killed in
+//! between, it prints some records again, and skips none.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use corelog_native::{Client, Offset, OutOfRange, PartitionIndex, Position};
 
+/// The next offset to read in each partition.
 type Positions = BTreeMap<PartitionIndex, Offset>;
 
 #[tokio::main]
@@ -27,7 +28,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     loop {
         let batch = match consumer.next_batch().await {
             Ok(batch) => batch,
-            // The consumer tries again by itself; it says so when that has taken long.
+            // The consumer retries by itself, and returns the error when that has taken long.
             Err(error) if error.is_retriable() => {
                 eprintln!("still trying: {error}");
                 continue;
@@ -43,7 +44,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
 }
 
-fn load(file: &Path) -> Positions {
+/// Reads lines of the form `PARTITION OFFSET`. A missing file has no positions.
+fn load/*>load_positions*/(file: &Path) -> Positions {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let lines = text.lines().filter_map(|line| {
         let (partition, offset) = line.split_once(' ')?;
@@ -53,12 +55,12 @@ fn load(file: &Path) -> Positions {
     lines.collect()
 }
 
-/// Whole or not at all, whenever it is killed.
-fn store(file: &Path, positions: &Positions) -> std::io::Result<()> {
+/// Replaces the file atomically, so that a kill never leaves it half written.
+fn store/*>store_positions*/(file: &Path, positions: &Positions) -> std::io::Result<()> {
     let lines = positions
         .iter()
-        .map(|(p, offset)| format!("{p} {offset}\n"));
-    let fresh = file.with_extension("new");
-    std::fs::write(&fresh, lines.collect::<String>())?;
-    std::fs::rename(fresh, file)
+        .map(|(partition, offset)| format!("{partition} {offset}\n"));
+    let temporary = file.with_extension("new");
+    std::fs::write(&temporary, lines.collect::<String>())?;
+    std::fs::rename(temporary, file)
 }

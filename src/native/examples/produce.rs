@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 
 use corelog_native::{Ack, Client, Codec, Error, Record};
 
-/// Acknowledgements that are not looked at yet. The producer's own buffer is bounded in bytes.
+/// The limit of acknowledgements that were not awaited yet. The producer's own buffer is bounded in
+/// bytes.
 const PENDING_MAX: usize = 10_000;
 
 #[tokio::main]
@@ -33,8 +34,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Some((key, value)) => Record::new(value.to_owned()).key(key.to_owned()),
             None => Record::new(line),
         };
-        // Waits only while the buffer is full. The record is sent whether or not the
-        // acknowledgement is looked at.
+        // Waits only while the buffer is full. The record is sent whether or not its
+        // acknowledgement is awaited.
         pending.push_back(producer.send(record).await?);
         if pending.len() >= PENDING_MAX {
             settle(pending.pop_front()).await?;
@@ -47,8 +48,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// The producer has tried again by itself; what comes here has failed for good, or for long.
-async fn settle(ack: Option<Ack>) -> Result<(), Error> {
+/// Awaits an acknowledgement, and prints it. The producer has already retried, so an error is
+/// permanent or has lasted long.
+async fn settle/*>print_outcome*/(ack: Option<Ack>) -> Result<(), Error> {
     let Some(ack) = ack else { return Ok(()) };
     match ack.await {
         Ok(written) => println!("{}/{}", written.partition, written.offset),

@@ -1,4 +1,4 @@
-//! What a group's consumer is made from.
+//! The settings and the builder of a group consumer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,32 +8,38 @@ use super::session::Session;
 use crate::consumer::{Options, Selection};
 use crate::{Client, Error, Isolation, Kind, OutOfRange, Position};
 
-/// Who commits the offsets of a [`GroupConsumer`].
+/// The way in which a [`GroupConsumer`] commits its offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Commit {
-    /// The consumer does: this often, before it releases a partition, and in [`GroupConsumer::close`]. A record counts as
-    /// processed once the application polls again. An application that passes records to other tasks needs `Manual`.
+    /// The consumer commits automatically: at this interval, before it releases a partition, and in
+    /// [`GroupConsumer::close`]. A record counts as processed once the application polls again. An
+    /// application that passes records to other tasks needs `Manual`.
     ///
     /// A commit in the background that fails is logged and counted, and the next one makes up for it.
     Every(Duration),
-    /// The application does, by [`GroupConsumer::commit`] or in a transaction.
+    /// The application commits, by [`GroupConsumer::commit`] or in a transaction.
     Manual,
 }
 
+/// The settings of a consumer's membership in its group.
 #[derive(Clone)]
-pub(super) struct Settings {
+pub(super) struct Settings/*>GroupSettings*/ {
     pub group: String,
     pub selection: Selection,
     pub commit: Commit,
-    pub instance: Option<String>,
+    /// The `group.instance.id` of a static member.
+    pub instance/*>instance_id*/: Option<String>,
+    /// The name of the server-side assignor. `None` lets the coordinator choose.
     pub assignor: Option<String>,
+    /// The time without a poll after which the member leaves the group.
     pub poll_interval_max: Duration,
 }
 
 impl Settings {
-    fn check(&self) -> Result<(), Error> {
-        let flaw = if self.group.is_empty() {
+    /// Returns an `Invalid` error for the first setting that is empty or out of range.
+    fn check/*>validate*/(&self) -> Result<(), Error> {
+        let problem = if self.group.is_empty() {
             "the group's id is empty"
         } else if self.instance.as_deref() == Some("") {
             "the instance id is empty"
@@ -44,7 +50,7 @@ impl Settings {
         } else {
             return self.selection.check();
         };
-        Err(Error::new(Kind::Invalid, flaw))
+        Err(Error::new(Kind::Invalid, problem))
     }
 }
 
@@ -57,7 +63,7 @@ pub struct GroupConsumerBuilder {
 }
 
 impl Client {
-    /// A consumer that is a member of this group; see [`GroupConsumer`].
+    /// Returns the builder of a consumer that is a member of this group; see [`GroupConsumer`].
     pub fn group(&self, group: impl Into<String>) -> GroupConsumerBuilder {
         GroupConsumerBuilder {
             client: self.clone(),
@@ -90,7 +96,8 @@ impl GroupConsumerBuilder {
         self
     }
 
-    /// Where to start in a partition without a committed offset, also in a new one; [`Position::Latest`] if not set.
+    /// Sets where to start in a partition without a committed offset, including a new partition;
+    /// [`Position::Latest`] by default.
     ///
     /// The offset of `Latest` or of a time is committed before anything is read, even with [`Commit::Manual`]. Otherwise the
     /// partition's next owner would start at a later end, and skip records.
@@ -99,7 +106,7 @@ impl GroupConsumerBuilder {
         self
     }
 
-    /// [`Commit::Every`] 5 s if not set.
+    /// Sets how offsets are committed; [`Commit::Every`] 5 s by default.
     pub fn commit(mut self, commit: Commit) -> Self {
         self.settings.commit = commit;
         self
@@ -112,40 +119,42 @@ impl GroupConsumerBuilder {
         self
     }
 
-    /// The coordinator's assignor, `uniform` or `range`. The coordinator chooses if not set.
+    /// Selects the coordinator's assignor, `uniform` or `range`. By default the coordinator
+    /// chooses.
     pub fn assignor(mut self, name: impl Into<String>) -> Self {
         self.settings.assignor = Some(name.into());
         self
     }
 
-    /// After so long without a poll the consumer leaves the group; 5 minutes if not set. The next poll says
-    /// [`crate::Event::Lost`], and joins again. Waiting for records counts as polling. It also bounds how long a revocation
-    /// may take.
+    /// Sets the time without a poll after which the consumer leaves the group; 5 minutes by
+    /// default. The next poll returns [`crate::Event::Lost`], and joins again. Waiting for records
+    /// counts as polling. This time also bounds how long a revocation may take.
     pub fn max_poll_interval(mut self, time: Duration) -> Self {
         self.settings.poll_interval_max = time;
         self
     }
 
-    /// [`OutOfRange::Fail`] if not set.
+    /// Sets the policy for an offset that is out of range; [`OutOfRange::Fail`] by default.
     pub fn out_of_range(mut self, out_of_range: OutOfRange) -> Self {
         self.options.out_of_range = out_of_range;
         self
     }
 
-    /// [`Isolation::Uncommitted`] if not set. With `Committed`, [`Position::Latest`] is the start of the first open
-    /// transaction.
+    /// Sets the isolation level; [`Isolation::Uncommitted`] by default. With `Committed`,
+    /// [`Position::Latest`] is the start of the first open transaction.
     pub fn isolation(mut self, isolation: Isolation) -> Self {
         self.options.isolation = isolation;
         self
     }
 
-    /// For all topics together; see [`crate::ConsumerBuilder::buffer_bytes`].
+    /// Sets the size of the receive buffer, for all topics together; see
+    /// [`crate::ConsumerBuilder::buffer_bytes`].
     pub fn buffer_bytes(mut self, bytes: u64) -> Self {
         self.options.buffer_bytes = bytes;
         self
     }
 
-    /// See [`crate::ConsumerBuilder::decompressed_bytes_max`].
+    /// Sets the maximum size of one batch after decompression; 256 MiB by default.
     pub fn decompressed_bytes_max(mut self, bytes: usize) -> Self {
         self.options.decompressed_bytes_max = bytes;
         self

@@ -1,4 +1,4 @@
-//! Storing and fetching a group's offsets.
+//! Commits and fetches a consumer group's offsets.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,12 +23,13 @@ use crate::{Error, Kind, TopicPartition};
 /// How long a commit with a stale epoch waits for the heartbeat that brings the next one.
 const EPOCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A partition's committed offset, if it has one.
-pub(super) type Fetched = (Ticket, Result<Option<Offset>, Error>);
+/// One partition's result of an OffsetFetch: its committed offset, if it has one.
+pub(super) type Fetched/*>FetchedOffset*/ = (Ticket, Result<Option<Offset>, Error>);
 
 impl Session {
-    /// Commits what polls have made due, and releases partitions after that.
-    pub(super) async fn commit_and_release(&self) -> Infallible {
+    /// Runs for ever: sends the automatic commits that polls have queued, and then releases revoked
+    /// partitions.
+    pub(super) async fn commit_and_release/*>run_commits_and_releases*/(&self) -> Infallible {
         fn has_work(claim: &Claim) -> bool {
             claim.due.is_some() || claim.is_releasing()
         }
@@ -37,15 +38,17 @@ impl Session {
             if let Err(error) = self.commit_due().await {
                 tracing::warn!(group = %self.shared.group, %error, "an automatic commit has failed");
             }
-            let _turn = self.committing.lock().await;
+            // A release must not overtake a commit that is in flight.
+            let _guard = self.committing.lock().await;
             self.shared
                 .change(|m| m.claims.retain(|_, c| !c.is_releasing() || c.due.is_some()));
         }
     }
 
-    /// If it fails, the offsets that it has tried are given up, so that the group doesn't wait for ever.
-    pub(super) async fn commit_due(&self) -> Result<(), Error> {
-        let _turn = self.committing.lock().await;
+    /// Commits the offsets that are queued for an automatic commit. After a failure they are
+    /// dropped, so that the group doesn't wait for ever for their partitions.
+    pub(super) async fn commit_due/*>commit_queued*/(&self) -> Result<(), Error> {
+        let _guard = self.committing.lock().await;
         let parts = self.shared.read(due);
         let committed = self.commit_in_turn(parts.clone()).await;
         if committed.is_err() {
@@ -62,9 +65,10 @@ impl Session {
         committed
     }
 
-    /// An automatic commit that is due for these partitions is older, and is dropped.
+    /// Commits these offsets. A queued automatic commit for the same partitions is older, and is
+    /// dropped.
     pub(super) async fn commit(&self, parts: Vec<Part>) -> Result<(), Error> {
-        let _turn = self.committing.lock().await;
+        let _guard = self.committing.lock().await;
         self.shared.change(|membership| {
             for part in &parts {
                 if let Some(claim) = membership.claim(&part.ticket) {
@@ -75,8 +79,11 @@ impl Session {
         self.commit_in_turn(parts).await
     }
 
-    async fn commit_in_turn(&self, parts: Vec<Part>) -> Result<(), Error> {
-        // A commit that fails or is cancelled may be stored all the same.
+    /// Commits these offsets, with retries, and counts the outcome. The caller holds the commit
+    /// lock.
+    async fn commit_in_turn/*>commit_locked*/(&self, parts: Vec<Part>) -> Result<(), Error> {
+        // A commit that fails or is cancelled may still be stored, so the committed offset is
+        // unknown from here on.
         self.shared.change(|membership| {
             for part in &parts {
                 if let Some(claim) = membership.claim(&part.ticket) {
@@ -99,62 +106,67 @@ impl Session {
         committed
     }
 
-    /// One try per epoch.
+    /// Sends OffsetCommit, once per member epoch: after `STALE_MEMBER_EPOCH` it waits for the next
+    /// epoch and repeats.
     async fn try_commit(&self, offsets: &GroupOffsets) -> Result<(), Error> {
         loop {
             let request = offsets.request()?;
             if request.parts.is_empty() {
                 return Ok(());
             }
-            let read = |reply: &Reply| read_commit(&self.shared, &request, reply);
-            let error = match self.call(&request, Duration::ZERO, read).await {
+            let decode = |reply: &Reply| read_commit(&self.shared, &request, reply);
+            let error = match self.call(&request, Duration::ZERO, decode).await {
                 Err(error) if error.kind == Kind::Broker(ErrorCode::STALE_MEMBER_EPOCH) => error,
                 outcome => return outcome,
             };
             let epoch = request.member.epoch;
-            let moved = self.shared.until(move |m| m.member.epoch != epoch);
-            timeout(EPOCH_WAIT_MAX, moved).await.map_err(|_| error)?;
+            let epoch_changed = self.shared.until(move |m| m.member.epoch != epoch);
+            timeout(EPOCH_WAIT_MAX, epoch_changed).await.map_err(|_| error)?;
         }
     }
 
-    /// The committed offsets of the partitions that `choose` names at each try. It waits for open transactions.
-    pub(super) async fn committed(
+    /// Fetches committed offsets, with retries, which also wait out open transactions. `choose`
+    /// selects the partitions before each attempt.
+    pub(super) async fn committed/*>fetch_committed*/(
         &self,
         choose: fn(&Membership) -> Vec<Ticket>,
     ) -> Result<BTreeMap<TopicPartition, Option<Offset>>, Error> {
         self.client
             .retrying(|| async {
-                let mut all = BTreeMap::new();
-                for (ticket, offset) in self.fetch(self.shared.read(choose)).await? {
-                    all.insert(ticket.at, offset?);
+                let mut offsets = BTreeMap::new();
+                for (token, offset) in self.fetch(self.shared.read(choose)).await? {
+                    offsets.insert(token.at, offset?);
                 }
-                Ok(all)
+                Ok(offsets)
             })
             .await
     }
 
-    /// One try.
-    pub(super) async fn fetch(&self, tickets: Vec<Ticket>) -> Result<Vec<Fetched>, Error> {
-        if tickets.is_empty() {
+    /// Sends one OffsetFetch request, and returns the result for each partition.
+    pub(super) async fn fetch/*>try_fetch_offsets*/(&self, tokens: Vec<Ticket>) -> Result<Vec<Fetched>, Error> {
+        if tokens.is_empty() {
             return Ok(Vec::new());
         }
         let request = OffsetFetchRequest {
             group: self.shared.group.clone(),
-            topics: by_topic(tickets.iter().map(Ticket::key)),
+            topics: by_topic(tokens.iter().map(Ticket::key)),
         };
-        let read = |reply: &Reply| read_fetch(&request.group, tickets, reply);
-        self.call(&request, Duration::ZERO, read).await
+        let decode = |reply: &Reply| read_fetch(&request.group, tokens, reply);
+        self.call(&request, Duration::ZERO, decode).await
     }
 }
 
-fn due(membership: &Membership) -> Vec<Part> {
+/// Returns the offsets that are queued for an automatic commit.
+fn due/*>queued_commits*/(membership: &Membership) -> Vec<Part> {
     let claims = membership.claims.values();
     claims
         .filter_map(|claim| Some(Part::new(claim, claim.due?)))
         .collect()
 }
 
-fn read_commit(shared: &Shared, request: &OffsetCommitRequest, reply: &Reply) -> Result<(), Error> {
+/// Returns the first error of an OffsetCommit response, except for revoked partitions of a deleted
+/// topic.
+fn read_commit/*>check_commit_response*/(shared: &Shared, request: &OffsetCommitRequest, reply: &Reply) -> Result<(), Error> {
     let response = reply.meta.read::<OffsetCommitResponse>()?;
     let context = || format!("commit offsets of group '{}'", request.member.group);
     check(response.error.to_native(), "", context)?;
@@ -173,20 +185,21 @@ fn read_commit(shared: &Shared, request: &OffsetCommitRequest, reply: &Reply) ->
     Ok(())
 }
 
-fn read_fetch(group: &str, tickets: Vec<Ticket>, reply: &Reply) -> Result<Vec<Fetched>, Error> {
+/// Pairs each requested partition with its offset or error from an OffsetFetch response.
+fn read_fetch/*>decode_fetch_response*/(group: &str, tokens: Vec<Ticket>, reply: &Reply) -> Result<Vec<Fetched>, Error> {
     let response = reply.meta.read::<OffsetFetchResponse>()?;
     let context = || format!("fetch offsets of group '{group}'");
     check(response.error.to_native(), "", context)?;
-    if response.parts.len() != tickets.len() {
+    if response.parts.len() != tokens.len() {
         return Err(other_partitions());
     }
-    let each = tickets.into_iter().zip(response.parts.iter());
-    let each = each.map(|(ticket, part)| {
+    let results = tokens.into_iter().zip(response.parts.iter());
+    let results = results.map(|(token, part)| {
         let offset = Some(Offset(part.offset.to_native())).filter(|offset| offset.0 >= 0);
         let checked = check(part.error.to_native(), "", || {
-            format!("{} for {}", context(), ticket.at)
+            format!("{} for {}", context(), token.at)
         });
-        (ticket, checked.map(|()| offset))
+        (token, checked.map(|()| offset))
     });
-    Ok(each.collect())
+    Ok(results.collect())
 }

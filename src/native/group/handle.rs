@@ -1,4 +1,4 @@
-//! The calls of a group's consumer.
+//! The public methods of a group consumer.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -24,7 +24,7 @@ use crate::{Error, Kind, Message, Position, TopicPartition};
 /// resumes at the group's committed offsets. Records of a partition come in order, at least once.
 ///
 /// A *poll* is a call of [`next`](Self::next), [`next_batch`](Self::next_batch) or [`next_event`](Self::next_event), or
-/// of the `Stream`. Partitions come and go only in a poll. After an error, the next poll goes on. Heartbeats are sent
+/// of the `Stream`. Partitions come and go only in a poll. The consumer stays usable after an error. Heartbeats are sent
 /// by a task on the client's runtime, so don't block all of its threads for long. Finish or drop each call that you have
 /// started: one that is kept unpolled while it reconnects holds up the heartbeats.
 ///
@@ -34,7 +34,8 @@ use crate::{Error, Kind, Message, Position, TopicPartition};
 /// use corelog_native::Position;
 ///
 /// # async fn run(client: corelog_native::Client) -> Result<(), corelog_native::Error> {
-/// let mut consumer = client.group("billing").topics(["orders"]).start(Position::Earliest).build().await?;
+/// let group = client.group("billing").topics(["orders"]);
+/// let mut consumer = group.start(Position::Earliest).build().await?;
 /// for _ in 0..100 {
 ///     let message = consumer.next().await?;
 ///     println!("{} {:?}", message.topic(), message.value);
@@ -45,18 +46,21 @@ use crate::{Error, Kind, Message, Position, TopicPartition};
 pub struct GroupConsumer {
     pub(super) state: State,
     pub(super) session: Arc<Session>,
-    /// Why no transaction may commit this consumer's offsets.
+    /// The error that prevents transactions from committing this consumer's offsets, until a
+    /// rewind.
     pub(super) needs_rewind: Option<Error>,
-    /// Records since the last look at the clock.
-    pub(super) unchecked: u32,
-    /// No poll has waited or yielded since then.
+    /// The number of records delivered since the clock was last read.
+    pub(super) unchecked/*>records_since_check*/: u32,
+    /// The time since which no poll has waited or yielded to the runtime.
     pub(super) busy_since: Option<Instant>,
-    /// Makes the task commit these offsets and leave. Dropping it only makes it leave.
+    /// Makes the background task commit these offsets and leave the group. Dropping it only makes
+    /// the task leave.
     stop: oneshot::Sender<Vec<Part>>,
+    /// The background task, which returns the result of the last commit and of leaving.
     task: JoinHandle<Result<(), Error>>,
 }
 
-/// What [`GroupConsumer::next_event`] brings. No list is empty.
+/// Records or an assignment change, from [`GroupConsumer::next_event`]. No list is empty.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Event {
@@ -73,6 +77,7 @@ pub enum Event {
 }
 
 impl GroupConsumer {
+    /// Creates the consumer, and spawns its background task, which joins the group.
     pub(super) fn start(session: Arc<Session>) -> Self {
         let (stop, stopped) = oneshot::channel();
         let run = Arc::clone(&session).run(stopped);
@@ -87,18 +92,19 @@ impl GroupConsumer {
         }
     }
 
-    /// The next record; waits for it. Partitions come and go without notice.
+    /// Waits for the next record. Assignment changes are applied without being reported.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has taken no record. It counts as a poll.
     ///
     /// # Errors
-    /// Those of [`crate::Consumer::next`], and the coordinator's refusals. The next call goes on.
+    /// Those of [`crate::Consumer::next`], and the coordinator's errors. The consumer stays usable.
     pub async fn next(&mut self) -> Result<Message, Error> {
         poll_fn(|context| self.poll_message(context)).await
     }
 
-    /// The next record's batch, or what is left of it: at least one record, all of one partition.
+    /// Waits for the next batch, or returns the rest of the current one: at least one record, all
+    /// of one partition.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has taken no record. It counts as a poll.
@@ -113,20 +119,22 @@ impl GroupConsumer {
         }
     }
 
-    /// The next batch, or a change of the assignment. Changes come before the records that are buffered.
+    /// Waits for the next batch, or for a change of the assignment. Changes are returned before
+    /// buffered records.
     ///
     /// ```no_run
     /// use corelog_native::{Commit, Event, Message};
     ///
     /// # async fn run(client: corelog_native::Client) -> Result<(), corelog_native::Error> {
-    /// let mut consumer = client.group("billing").topics(["orders"]).commit(Commit::Manual).build().await?;
+    /// let group = client.group("billing").topics(["orders"]);
+    /// let mut consumer = group.commit(Commit::Manual).build().await?;
     /// let mut pending: Vec<Message> = Vec::new();
     /// loop {
     ///     let event = consumer.next_event().await?;
     ///     let is_revoking = matches!(event, Event::Revoking(_));
     ///     match event {
     ///         Event::Records(messages) => pending.extend(messages),
-    ///         Event::Lost(lost) => pending.retain(|message| !lost.contains(&message.topic_partition())),
+    ///         Event::Lost(lost) => pending.retain(|m| !lost.contains(&m.topic_partition())),
     ///         _ => {}
     ///     }
     ///     if is_revoking || pending.len() >= 1000 {
@@ -148,14 +156,14 @@ impl GroupConsumer {
         Ok(change.unwrap_or_else(|| Event::Records(self.state.take_messages())))
     }
 
-    /// Commits the positions in all assigned partitions, which covers every record of theirs that was handed out.
+    /// Commits the positions in all assigned partitions, which covers all their delivered records.
     ///
     /// # Cancel safety
     /// Safe: the offsets are committed or not, and the next commit covers them.
     ///
     /// # Errors
     /// `Broker(FENCED_MEMBER_EPOCH)` or `Broker(UNKNOWN_MEMBER_ID)` if the partitions were lost since the last poll. The
-    /// coordinator's other refusals, or no answer within [`crate::Builder::retry_for`].
+    /// coordinator's other errors, or no response within [`crate::Builder::retry_for`].
     pub async fn commit(&mut self) -> Result<(), Error> {
         self.session.commit(self.uncommitted()).await
     }
@@ -176,21 +184,23 @@ impl GroupConsumer {
         self.session.commit(parts).await
     }
 
-    /// The group's committed offsets in the assigned partitions that have one. It waits for open transactions.
+    /// Fetches the group's committed offsets for the assigned partitions that have one. It waits
+    /// for open transactions.
     ///
     /// # Cancel safety
     /// Safe: it changes nothing.
     ///
     /// # Errors
-    /// The coordinator's refusal, or no stable answer within [`crate::Builder::retry_for`].
+    /// The coordinator's error, or no stable offsets within [`crate::Builder::retry_for`].
     pub async fn committed(&self) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
-        let all = self.session.committed(held_tickets).await?.into_iter();
-        Ok(all.filter_map(|(at, offset)| Some((at, offset?))).collect())
+        let offsets = self.session.committed(held_tickets).await?.into_iter();
+        Ok(offsets.filter_map(|(partition, offset)| Some((partition, offset?))).collect())
     }
 
-    /// The positions, for a transaction's `send_offsets`. The consumer needs [`Commit::Manual`].
+    /// Returns the positions, for a transaction's `send_offsets`. The consumer needs
+    /// [`Commit::Manual`].
     ///
-    /// If a partition has gone while records of it were handed out and not committed, its next owner processes them, too.
+    /// If a partition was taken away while records of it were delivered and not committed, its next owner processes them, too.
     /// Then `send_offsets` fails with `Broker(FENCED_MEMBER_EPOCH)`, until the application has aborted and called
     /// [`rewind`](Self::rewind). So each record counts once even if events are ignored.
     pub fn offsets(&self) -> GroupOffsets {
@@ -215,19 +225,21 @@ impl GroupConsumer {
     /// # Errors
     /// As [`GroupConsumer::committed`].
     pub async fn rewind(&mut self) -> Result<(), Error> {
+        // Set first and cleared last, so that a failed or cancelled rewind blocks transactions.
         let context = "the consumer's last `rewind` did not finish: abort, and call it again";
         self.needs_rewind = Some(Error::new(Kind::Invalid, context));
-        let _turn = self.session.committing.lock().await;
+        let _guard = self.session.committing.lock().await;
         self.session.shared.change(Membership::void_tickets);
         let committed = self.session.committed(reading_tickets).await?;
         self.session.shared.change(|membership| {
             for claim in membership.held_mut() {
-                // A partition that was not asked for yields no more records, and nothing more is committed for it.
-                let at = &claim.ticket.at;
-                let offset = committed.get(at).copied().unwrap_or(claim.committed);
+                // A partition whose offset was not fetched yields no more records, and nothing more
+                // is committed for it.
+                let partition = &claim.ticket.at;
+                let offset = committed.get(partition).copied().unwrap_or(claim.committed);
                 self.state
-                    .rewind(at, offset.unwrap_or(claim.start), claim.covered);
-                if let Some(progress) = self.state.progress(at) {
+                    .rewind(partition, offset.unwrap_or(claim.start), claim.covered);
+                if let Some(progress) = self.state.progress(partition) {
                     claim.note_committed(progress);
                 }
             }
@@ -237,22 +249,23 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// The partitions of this member as of the last poll, in order.
+    /// Returns this member's partitions as of the last poll, sorted.
     pub fn assignment(&self) -> Vec<TopicPartition> {
-        self.state.positions().map(|(at, _)| at).collect()
+        self.state.positions().map(|(partition, _)| partition).collect()
     }
 
-    /// The offset of the next record of a partition; none if it is not read.
+    /// Returns the offset of a partition's next record, or `None` if this consumer doesn't read the
+    /// partition.
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
         self.state.position(partition)
     }
 
-    /// See [`crate::Consumer::high_watermark`].
+    /// Returns a partition's last reported high watermark; see [`crate::Consumer::high_watermark`].
     pub fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
         self.state.high_watermark(partition)
     }
 
-    /// Goes on elsewhere in one partition.
+    /// Moves the position in one partition.
     ///
     /// # Cancel safety
     /// Safe: a cancelled call has moved nothing.
@@ -263,7 +276,8 @@ impl GroupConsumer {
         self.state.seek(partition, to).await
     }
 
-    /// No record of these partitions comes until they are resumed or assigned again. Their buffered records are fetched again then.
+    /// Stops returning records of these partitions until they are resumed or assigned again. Their
+    /// buffered records are dropped, and fetched again later.
     ///
     /// # Errors
     /// `Invalid` for a partition that is not read. Then nothing has changed.
@@ -271,7 +285,7 @@ impl GroupConsumer {
         self.state.pause(partitions)
     }
 
-    /// Paused partitions go on at their positions.
+    /// Resumes paused partitions at their positions.
     ///
     /// # Errors
     /// As [`pause`](Self::pause).
@@ -279,7 +293,7 @@ impl GroupConsumer {
         self.state.resume(partitions)
     }
 
-    /// Commits all that was handed out, unless commits are manual, and leaves the group.
+    /// Commits all delivered records, unless commits are manual, and leaves the group.
     ///
     /// # Cancel safety
     /// Safe: once it was polled, both go on in the background.
@@ -287,42 +301,46 @@ impl GroupConsumer {
     /// # Errors
     /// As [`GroupConsumer::commit`]. A member that could not leave is removed after its session timeout.
     pub async fn close(self) -> Result<(), Error> {
-        let last = match self.session.settings.commit {
+        let final_offsets = match self.session.settings.commit {
             Commit::Every(_) => self.uncommitted(),
             Commit::Manual => Vec::new(),
         };
         drop(self.state);
-        self.stop.send(last).map_err(|_| closed())?;
+        self.stop.send(final_offsets).map_err(|_| closed())?;
         self.task.await.map_err(|_| closed())?
     }
 
-    fn uncommitted(&self) -> Vec<Part> {
+    /// Returns the position of each held partition that needs a commit.
+    fn uncommitted/*>uncommitted_positions*/(&self) -> Vec<Part> {
         self.session.shared.read(|membership| {
-            let each = membership.held().filter_map(|claim| {
+            let commits = membership.held().filter_map(|claim| {
                 let progress = self.state.progress(&claim.ticket.at)?;
                 claim
                     .needs_commit(progress)
                     .then(|| Part::new(claim, progress))
             });
-            each.collect()
+            commits.collect()
         })
     }
 
-    fn parts_at(&self, mut offsets: BTreeMap<TopicPartition, Offset>) -> Result<Vec<Part>, Error> {
-        if let Some((at, offset)) = offsets.iter().find(|(_, offset)| offset.0 < 0) {
-            let context = format!("the offset {offset} for partition {at} is negative");
+    /// Converts the application's offsets to commits. Fails for a negative offset or a partition
+    /// that is not assigned.
+    fn parts_at/*>explicit_commits*/(&self, mut offsets: BTreeMap<TopicPartition, Offset>) -> Result<Vec<Part>, Error> {
+        if let Some((partition, offset)) = offsets.iter().find(|(_, offset)| offset.0 < 0) {
+            let context = format!("the offset {offset} for partition {partition} is negative");
             return Err(Error::new(Kind::Invalid, context));
         }
         let mut parts = Vec::new();
-        for ticket in self.session.shared.read(held_tickets) {
-            if let Some(position) = offsets.remove(&ticket.at) {
+        for token in self.session.shared.read(held_tickets) {
+            if let Some(position) = offsets.remove(&token.at) {
+                // An offset before the current position doesn't cover all delivered records.
                 let covered = self
                     .state
-                    .progress(&ticket.at)
-                    .filter(|now| now.position <= position);
-                let delivered = covered.map_or(0, |now| now.delivered);
+                    .progress(&token.at)
+                    .filter(|current| current.position <= position);
+                let delivered = covered.map_or(0, |current| current.delivered);
                 parts.push(Part {
-                    ticket,
+                    ticket: token,
                     progress: Progress {
                         position,
                         delivered,
@@ -334,19 +352,21 @@ impl GroupConsumer {
         offsets
             .keys()
             .next()
-            .map_or(Ok(parts), |at| Err(not_read(at)))
+            .map_or(Ok(parts), |partition| Err(not_read(partition)))
     }
 }
 
-fn held_tickets(membership: &Membership) -> Vec<Ticket> {
+/// Returns the tokens of all partitions that the consumer holds, including revoked and lost ones.
+fn held_tickets/*>held_tokens*/(membership: &Membership) -> Vec<Ticket> {
     membership
         .held()
         .map(|claim| claim.ticket.clone())
         .collect()
 }
 
-/// Not the revoked partitions: their topic may be deleted.
-fn reading_tickets(membership: &Membership) -> Vec<Ticket> {
+/// Returns the tokens of the partitions that are being read. Revoked ones are left out, because
+/// their topic may be deleted.
+fn reading_tickets/*>reading_tokens*/(membership: &Membership) -> Vec<Ticket> {
     membership.tickets(|claim| matches!(claim.stage, Stage::Reading))
 }
 

@@ -1,6 +1,7 @@
-//! Joining, staying and leaving.
+//! The heartbeats by which a member joins its group, stays in it, and leaves.
 //!
-//! One heartbeat is under way at a time. The coordinator holds its answer until it has news, so assignments come at once.
+//! One heartbeat is in flight at a time. The coordinator delays its response until something
+//! changes, so a new assignment arrives at once.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,30 +19,33 @@ use crate::membership::{Assignment, Membership, Polling};
 use crate::reply::Reply;
 use crate::{Error, Kind};
 
-/// The epoch that leaves.
-const LEAVE: i32 = -1;
+/// The member epoch with which a heartbeat leaves the group.
+const LEAVE/*>LEAVE_EPOCH*/: i32 = -1;
 /// The epoch with which a static member leaves, and keeps its partitions.
-const AWAY: i32 = -2;
-/// Between two equal heartbeats, in case the coordinator answers early. Also before a member joins again.
-const GAP_MIN: Duration = Duration::from_millis(100);
+const AWAY/*>STATIC_LEAVE_EPOCH*/: i32 = -2;
+/// The minimum time between two equal heartbeats, in case the coordinator responds early. It is
+/// also the pause before a member joins again.
+const GAP_MIN/*>HEARTBEAT_GAP_MIN*/: Duration = Duration::from_millis(100);
 
 /// A heartbeat that the coordinator has confirmed.
-struct Beat {
+struct Beat/*>ConfirmedHeartbeat*/ {
     request: GroupHeartbeatRequest,
     sent_at: Instant,
-    answer: Answer,
+    answer/*>response*/: Answer,
 }
 
-struct Answer {
-    epoch: i32,
-    interval: Duration,
+/// The decoded contents of a successful heartbeat response.
+struct Answer/*>HeartbeatResponse*/ {
+    epoch/*>member_epoch*/: i32,
+    interval/*>heartbeat_interval*/: Duration,
     session_timeout: Duration,
     assignment: Assignment,
 }
 
 impl Session {
-    /// Keeps the member in the group for as long as the application polls.
-    pub(super) async fn stay(&self) -> Infallible {
+    /// Keeps the member in the group for as long as the application polls, and joins again after it
+    /// was removed.
+    pub(super) async fn stay/*>maintain_membership*/(&self) -> Infallible {
         loop {
             let ended = tokio::select! {
                 error = self.be_member() => Some(error),
@@ -61,21 +65,25 @@ impl Session {
         }
     }
 
-    /// Under its old id, the member could get its old epoch back. A commit that is still under way would then be accepted
-    /// after the member has fetched its offsets, and the records of a transaction would count twice.
-    async fn change_id(&self) {
-        // The old id may still have the partitions. If it is refused, its session times out.
+    /// Leaves the group, and takes a new member id for the next join.
+    ///
+    /// Under its old id, the member could get its old epoch back. A commit that is still in flight
+    /// would then be accepted after the member has fetched its offsets, and the records of a
+    /// transaction would count twice.
+    async fn change_id/*>leave_and_change_id*/(&self) {
+        // The old id may still own the partitions. If leaving is rejected, its session times out.
         while let Some(error) = self.leave().await.err().filter(Error::is_retriable) {
             self.report(error).await;
         }
         self.shared.change(|m| m.member.id = new_member_id());
     }
 
-    /// Joins, and stays until the coordinator has removed the member, or may have.
-    async fn be_member(&self) -> Error {
+    /// Joins, and sends heartbeats until the coordinator has removed the member, or may have.
+    /// Returns the reason.
+    async fn be_member/*>heartbeat_until_removed*/(&self) -> Error {
         let mut last = loop {
             match self.client.retrying(|| self.beat(Duration::ZERO)).await {
-                Ok(beat) => break beat,
+                Ok(confirmed) => break confirmed,
                 Err(error) => self.report(error).await,
             }
         };
@@ -86,7 +94,7 @@ impl Session {
             let expiry = last.sent_at + last.answer.session_timeout;
             let next = timeout_at(expiry, self.beat_after(&last)).await;
             last = match next {
-                Ok(Ok(beat)) => beat,
+                Ok(Ok(confirmed)) => confirmed,
                 Ok(Err(error)) => return error,
                 Err(_) => {
                     let context = "no heartbeat was confirmed within the session timeout";
@@ -96,51 +104,57 @@ impl Session {
         }
     }
 
+    /// Waits until the heartbeat after `last` is due, and sends it until it is confirmed.
+    ///
     /// # Errors
-    /// The member is out of the group.
-    async fn beat_after(&self, last: &Beat) -> Result<Beat, Error> {
+    /// If the member is no longer in the group.
+    async fn beat_after/*>next_heartbeat*/(&self, last: &Beat) -> Result<Beat, Error> {
         let Beat {
             request,
             sent_at,
-            answer,
+            answer: response,
         } = last;
-        let mut hold = answer.interval;
-        // The coordinator holds nothing while the member has partitions to release.
+        let mut hold_time = response.interval;
+        // The coordinator responds at once while the member has partitions to release, so the
+        // member must do the waiting then.
         let is_reconciled = self
             .shared
-            .read(|m| m.claims.keys().eq(answer.assignment.keys()));
+            .read(|m| m.claims.keys().eq(response.assignment.keys()));
         let gap = if is_reconciled {
-            GAP_MIN.min(answer.interval)
+            GAP_MIN.min(response.interval)
         } else {
-            answer.interval
+            response.interval
         };
-        if answer.epoch == request.member.epoch {
+        // A new epoch, or a change of the owned partitions, is acknowledged without delay.
+        if response.epoch == request.member.epoch {
             tokio::select! {
                 () = sleep_until(*sent_at + gap) => {}
                 () = self.shared.until(|m| m.owned() != request.owned) => {}
             }
         }
         loop {
-            // After a failure the session may be nearly over, so only the first try is held.
-            let beat = || self.beat(std::mem::take(&mut hold));
-            match self.client.retrying(beat).await {
+            // After a failure the session may be nearly over, so only the first attempt is a long
+            // poll.
+            let attempt = || self.beat(std::mem::take(&mut hold_time));
+            match self.client.retrying(attempt).await {
                 Err(error) if !is_out(&error) => self.report(error).await,
                 outcome => return outcome,
             }
         }
     }
 
-    /// One try.
-    async fn beat(&self, hold: Duration) -> Result<Beat, Error> {
+    /// Sends one heartbeat, and applies the assignment of its response. The coordinator may delay
+    /// the response by `hold_time`.
+    async fn beat/*>try_heartbeat*/(&self, hold_time: Duration) -> Result<Beat, Error> {
         let mut request = self.heartbeat();
-        request.hold = !hold.is_zero();
+        request.hold = !hold_time.is_zero();
         let sent_at = Instant::now();
-        let answer = self.send(&request, hold).await?;
-        let epoch = answer.epoch;
-        let partitions = answer.assignment.len();
+        let response = self.send(&request, hold_time).await?;
+        let epoch = response.epoch;
+        let partitions = response.assignment.len();
         if self
             .shared
-            .announce(|m| m.assign(epoch, &answer.assignment))
+            .announce(|m| m.assign(epoch, &response.assignment))
         {
             self.client.count(Count::Rebalances, 1);
             let group = self.shared.group.as_str();
@@ -149,11 +163,12 @@ impl Session {
         Ok(Beat {
             request,
             sent_at,
-            answer,
+            answer: response,
         })
     }
 
-    /// The member has given up its partitions before.
+    /// Sends the heartbeat that leaves the group, with retries. The member must have given up its
+    /// partitions.
     pub(super) async fn leave(&self) -> Result<(), Error> {
         let mut request = self.heartbeat();
         request.member.epoch = request.member.instance.as_ref().map_or(LEAVE, |_| AWAY);
@@ -173,7 +188,8 @@ impl Session {
         Ok(())
     }
 
-    fn heartbeat(&self) -> GroupHeartbeatRequest {
+    /// Builds a heartbeat with the member's current epoch, subscription and owned partitions.
+    fn heartbeat/*>build_heartbeat*/(&self) -> GroupHeartbeatRequest {
         let settings = &self.settings;
         let timeout_ms = i32::try_from(settings.poll_interval_max.as_millis()).unwrap_or(i32::MAX);
         self.shared.read(|membership| GroupHeartbeatRequest {
@@ -187,12 +203,13 @@ impl Session {
         })
     }
 
-    async fn send(&self, request: &GroupHeartbeatRequest, hold: Duration) -> Result<Answer, Error> {
-        self.call(request, hold, |reply| read(request, reply)).await
+    async fn send/*>send_heartbeat*/(&self, request: &GroupHeartbeatRequest, hold_time: Duration) -> Result<Answer, Error> {
+        self.call(request, hold_time, |reply| read(request, reply)).await
     }
 }
 
-fn read(request: &GroupHeartbeatRequest, reply: &Reply) -> Result<Answer, Error> {
+/// Checks a heartbeat response for an error, and decodes its epoch, timing and assignment.
+fn read/*>decode_heartbeat*/(request: &GroupHeartbeatRequest, reply: &Reply) -> Result<Answer, Error> {
     let response = reply.meta.read::<GroupHeartbeatResponse>()?;
     check(response.error.to_native(), &response.message, || {
         let verb = match request.member.epoch {
@@ -219,8 +236,8 @@ fn read(request: &GroupHeartbeatRequest, reply: &Reply) -> Result<Answer, Error>
     })
 }
 
-/// Whether the coordinator says that the sender is no member.
-pub(super) fn is_out(error: &Error) -> bool {
+/// Returns whether this coordinator error means that the sender is not a member of the group.
+pub(super) fn is_out/*>is_membership_lost*/(error: &Error) -> bool {
     matches!(
         error.kind,
         Kind::Broker(

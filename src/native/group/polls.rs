@@ -1,4 +1,4 @@
-//! What a poll does: it takes the news of the group first, and then records.
+//! One poll of a group consumer: it applies membership updates first, and then returns records.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,12 +13,14 @@ use crate::group_offsets::given_up;
 use crate::membership::{Claim, Membership, Polling, Stage};
 use crate::{Error, Message, TopicPartition};
 
-/// The clock is read once per so many records, and once per batch.
+/// The number of records between two readings of the clock. The clock is also read once per batch.
 const RECORDS_PER_CHECK: u32 = 64;
-/// A full buffer never makes a poll wait, and the heartbeats may need the same thread. So a poll yields this often.
+/// How often a busy consumer yields to the runtime. With a full buffer a poll never waits, and the
+/// heartbeats may need the same thread.
 const YIELD_INTERVAL: Duration = Duration::from_millis(5);
 
 impl GroupConsumer {
+    /// Polls for the next record, and applies assignment changes without reporting them.
     #[inline]
     pub(super) fn poll_message(
         &mut self,
@@ -36,15 +38,16 @@ impl GroupConsumer {
         }
     }
 
-    /// A change of the assignment, or none once the current batch has a record.
+    /// Polls for an assignment change. Returns `None` if there is none and the current batch has a
+    /// record.
     pub(super) fn poll_change(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Event>, Error>> {
         if self.session.shared.has_news() {
             let shared = Arc::clone(&self.session.shared);
-            if let Some(news) = shared.take_news(|membership| self.take_news(membership)) {
-                return Poll::Ready(news.map(Some));
+            if let Some(update) = shared.take_news(|membership| self.take_news(membership)) {
+                return Poll::Ready(update.map(Some));
             }
         }
         self.unchecked = 0;
@@ -61,9 +64,12 @@ impl GroupConsumer {
         polled.map_ok(|()| None)
     }
 
-    /// The application has come back from all that it was given. A loss is told first, because the same partition may be
-    /// ready again.
-    fn take_news(&mut self, membership: &mut Membership) -> Option<Result<Event, Error>> {
+    /// Applies pending membership updates at the start of a poll, and returns the first event or
+    /// error to report.
+    ///
+    /// All delivered records count as processed by now. A loss is reported first, because the same
+    /// partition may already be assigned again.
+    fn take_news/*>apply_updates*/(&mut self, membership: &mut Membership) -> Option<Result<Event, Error>> {
         membership.polling = Polling::Active;
         if std::mem::take(&mut membership.is_commit_due) {
             membership.held_mut().for_each(|claim| self.make_due(claim));
@@ -78,16 +84,16 @@ impl GroupConsumer {
         event.map(Ok).or_else(|| membership.error.take().map(Err))
     }
 
-    /// Has the background task commit the position, if commits are automatic.
-    fn make_due(&self, claim: &mut Claim) {
+    /// Queues a partition's position for the background task to commit, if commits are automatic.
+    fn make_due/*>queue_auto_commit*/(&self, claim: &mut Claim) {
         if self.session.settings.commit != Commit::Manual {
             let progress = self.state.progress(&claim.ticket.at);
-            claim.due = progress.filter(|now| claim.needs_commit(*now));
+            claim.due = progress.filter(|current| claim.needs_commit(*current));
         }
     }
 
-    /// Gives up the partitions of the last [`Event::Revoking`], and says how many they are.
-    fn release(&mut self, membership: &mut Membership) -> usize {
+    /// Gives up the partitions of the last [`Event::Revoking`], and returns their number.
+    fn release/*>release_revoked*/(&mut self, membership: &mut Membership) -> usize {
         let mut count = 0;
         for claim in membership.claims.values_mut() {
             if matches!(claim.stage, Stage::Revoking) {
@@ -100,40 +106,46 @@ impl GroupConsumer {
         count
     }
 
+    /// Stops reading the lost partitions, and returns them.
     fn drop_lost(&mut self, membership: &mut Membership) -> Vec<TopicPartition> {
         let lost = std::mem::take(&mut membership.lost);
         lost.values().for_each(|claim| self.stop_reading(claim));
         lost.into_values().map(|claim| claim.ticket.at).collect()
     }
 
+    /// Removes a partition from the consumer. If it has uncommitted records, transactions fail
+    /// until a rewind.
     fn stop_reading(&mut self, claim: &Claim) {
-        let at = &claim.ticket.at;
-        let progress = self.state.progress(at);
+        let partition = &claim.ticket.at;
+        let progress = self.state.progress(partition);
         if progress.is_some_and(|progress| claim.has_uncommitted_records(progress)) {
-            self.needs_rewind = Some(given_up(at));
+            self.needs_rewind = Some(given_up(partition));
         }
-        self.state.remove(at);
+        self.state.remove(partition);
     }
 
-    fn adopt(&mut self, membership: &mut Membership) -> Vec<TopicPartition> {
-        let mut adopted = Vec::new();
+    /// Starts to read the assigned partitions whose start offsets are known, and returns them.
+    fn adopt/*>start_reading_ready*/(&mut self, membership: &mut Membership) -> Vec<TopicPartition> {
+        let mut started = Vec::new();
         for claim in membership.claims.values_mut() {
             match std::mem::replace(&mut claim.stage, Stage::Reading) {
-                Stage::Ready(followed) => {
-                    let at = &claim.ticket.at;
+                Stage::Ready(watched) => {
+                    let partition = &claim.ticket.at;
                     let start = claim.start;
-                    tracing::debug!(partition = %at, offset = start.0, "starting to read");
-                    self.state.assign(at, claim.ticket.topic, followed, start);
-                    adopted.push(at.clone());
+                    tracing::debug!(partition = %partition, offset = start.0, "starting to read");
+                    self.state.assign(partition, claim.ticket.topic, watched, start);
+                    started.push(partition.clone());
                 }
                 other => claim.stage = other,
             }
         }
-        adopted
+        started
     }
 }
 
-fn revoke(membership: &mut Membership) -> Vec<TopicPartition> {
+/// Marks the partitions that the coordinator has revoked as reported to the application, and
+/// returns them.
+fn revoke/*>begin_revocation*/(membership: &mut Membership) -> Vec<TopicPartition> {
     let mut revoked = Vec::new();
     for claim in membership.claims.values_mut() {
         if matches!(claim.stage, Stage::Revoked) {
@@ -144,8 +156,8 @@ fn revoke(membership: &mut Membership) -> Vec<TopicPartition> {
     revoked
 }
 
-/// None if there are none.
-fn sorted(mut partitions: Vec<TopicPartition>) -> Option<Vec<TopicPartition>> {
+/// Returns the partitions in sorted order, or `None` if there are none.
+fn sorted/*>sorted_if_any*/(mut partitions: Vec<TopicPartition>) -> Option<Vec<TopicPartition>> {
     partitions.cold_sort();
     (!partitions.is_empty()).then_some(partitions)
 }

@@ -19,19 +19,24 @@ use crate::membership::{Claim, Membership, Polling, Shared, Stage};
 use crate::reply::Reply;
 use crate::{Client, Error};
 
-/// How often the consumer is asked whether it is polled. It may leave up to twice this late.
+/// The longest time between two checks that the application still polls. The member may leave up to
+/// twice this late.
 const POLL_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// The pause after an error that the application is told.
+/// The minimum number of checks that the application polls, per `max_poll_interval`.
+const POLL_CHECKS_PER_INTERVAL: u32 = 8;
+/// The pause after an error was reported to the application.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) struct Session {
+/// A member's side of the group protocol: heartbeats, start offsets and commits. The consumer and
+/// its background task share it.
+pub(super) struct Session/*>GroupSession*/ {
     pub client: Client,
     coordinator: Coordinator,
     pub settings: Settings,
     pub options: Options,
     pub shared: Arc<Shared>,
-    /// Held while a commit is under way, so that neither a later commit nor a release overtakes it.
-    pub committing: Mutex<()>,
+    /// Held while a commit is in flight, so that neither a later commit nor a release overtakes it.
+    pub committing/*>commit_lock*/: Mutex<()>,
 }
 
 impl Session {
@@ -52,23 +57,24 @@ impl Session {
         }
     }
 
-    /// Runs until `stop` brings the last offsets, or its sender is dropped. Then it commits, and leaves.
+    /// Runs the background task until `stop` delivers the final offsets, or its sender is dropped.
+    /// Then it commits, and leaves the group.
     pub(super) async fn run(
         self: Arc<Self>,
         stop: oneshot::Receiver<Vec<Part>>,
     ) -> Result<(), Error> {
         let work = async {
-            let last = tokio::select! {
-                last = stop => last.unwrap_or_default(),
+            let final_offsets = tokio::select! {
+                final_offsets = stop => final_offsets.unwrap_or_default(),
                 never = self.start_partitions() => match never {},
                 never = self.commit_and_release() => match never {},
                 never = self.ask_for_polls() => match never {},
                 never = self.ask_for_commits() => match never {},
             };
-            self.commit(last).await?;
+            self.commit(final_offsets).await?;
             self.commit_due().await
         };
-        // The heartbeats go on during the last commit.
+        // The heartbeats continue during the last commit.
         let committed = tokio::select! {
             committed = work => committed,
             never = self.stay() => match never {},
@@ -77,10 +83,12 @@ impl Session {
         committed.and(self.leave().await)
     }
 
-    /// Also waits for the first partitions to start, so that `Latest` is not later than the return of `build`. It doesn't
-    /// wait for an open transaction, which this very application may be about to abort.
-    pub(super) async fn until_joined(&self) -> Result<(), Error> {
-        fn is_over(membership: &Membership) -> bool {
+    /// Waits until the member has joined and its first partitions have start offsets, so that
+    /// `Latest` is not later than the return of `build`.
+    ///
+    /// It doesn't wait for an open transaction, which this very application may be about to abort.
+    pub(super) async fn until_joined/*>wait_until_joined*/(&self) -> Result<(), Error> {
+        fn is_over/*>has_joined_or_failed*/(membership: &Membership) -> bool {
             let is_awaited = |c: &Claim| c.needs_start() && !matches!(c.stage, Stage::Unstable);
             let is_starting = membership.claims.values().any(is_awaited);
             membership.error.is_some() || (membership.member.epoch > 0 && !is_starting)
@@ -94,28 +102,31 @@ impl Session {
         })
     }
 
-    /// See [`Coordinator::call`]. It is boxed, because it may connect: that future is large, and the task has several.
+    /// Sends one request to the group coordinator; see [`Coordinator::call`]. The future is boxed,
+    /// because connecting makes it large and the task holds several.
     pub(super) fn call<'a, T: Send + 'a>(
         &'a self,
         request: &'a (impl Outbound + Sync),
-        held: Duration,
-        read: impl FnOnce(&Reply) -> Result<T, Error> + Send + 'a,
+        hold_time: Duration,
+        decode: impl FnOnce(&Reply) -> Result<T, Error> + Send + 'a,
     ) -> Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>> {
-        Box::pin(self.coordinator.call(request, held, read))
+        Box::pin(self.coordinator.call(request, hold_time, decode))
     }
 
-    /// Leaves an error for the next poll, and pauses.
-    pub(super) async fn report(&self, error: Error) {
+    /// Stores an error for the next poll to return, and pauses.
+    pub(super) async fn report/*>report_error*/(&self, error: Error) {
         self.shared
             .announce(|membership| membership.error = Some(error));
         sleep(REPORT_PAUSE).await;
     }
 
-    /// The question wakes a consumer that waits for records, so it answers at once.
-    async fn ask_for_polls(&self) -> Infallible {
+    /// Checks periodically that the application polls, and marks the member overdue after
+    /// `max_poll_interval`. Each check wakes a consumer that waits for records, so waiting counts
+    /// as polling.
+    async fn ask_for_polls/*>monitor_polling*/(&self) -> Infallible {
         let limit = self.settings.poll_interval_max;
         loop {
-            sleep(POLL_CHECK_INTERVAL_MAX.min(limit / 8)).await;
+            sleep(POLL_CHECK_INTERVAL_MAX.min(limit / POLL_CHECKS_PER_INTERVAL)).await;
             self.shared.announce(|membership| {
                 membership.polling = match membership.polling {
                     Polling::Active => Polling::Asked(Instant::now()),
@@ -126,8 +137,9 @@ impl Session {
         }
     }
 
-    /// Only a poll knows that the records before it were processed.
-    async fn ask_for_commits(&self) -> Infallible {
+    /// Flags an automatic commit once per interval. The next poll queues the offsets, because only
+    /// a poll shows that earlier records were processed.
+    async fn ask_for_commits/*>run_auto_commit_timer*/(&self) -> Infallible {
         let Commit::Every(interval) = self.settings.commit else {
             return std::future::pending().await;
         };
@@ -139,6 +151,7 @@ impl Session {
     }
 }
 
+/// Returns a random member id of 32 hexadecimal digits.
 pub(super) fn new_member_id() -> String {
     format!("{:016x}{:016x}", entropy(), entropy())
 }

@@ -1,4 +1,4 @@
-//! Waiting for acknowledgements: one place a batch, however many records wait on it.
+//! Acknowledgements: one shared result per batch, however many records wait for it.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,34 +9,35 @@ use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use crate::Error;
 use crate::error::closed;
 
-/// Where a record went.
+/// The partition and offset at which a record was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Acknowledged {
     pub partition: PartitionIndex,
     pub offset: Offset,
-    /// Set where the topic stamps the time of the append.
+    /// The broker's timestamp, if the topic uses the log append time.
     pub append_time: Option<TimestampMs>,
 }
 
-/// Where a batch went.
+/// The offset and time at which the broker appended a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Placed {
+pub(super) struct Placed/*>AppendedBatch*/ {
     pub base_offset: Offset,
     pub append_time: Option<TimestampMs>,
 }
 
-/// What a batch's records wait for. Clones share it.
+/// The future result of a batch, for which the [`Ack`]s of its records wait. Clones share it.
 #[derive(Clone, Debug)]
-pub(super) struct Settlement {
+pub(super) struct Settlement/*>BatchCompletion*/ {
     partition: PartitionIndex,
     state: Arc<Mutex<State>>,
 }
 
+/// A batch's result, or the wakers that wait for it.
 #[derive(Debug)]
-enum State {
-    /// By the record's place in the batch.
+enum State/*>CompletionState*/ {
+    /// There is no result yet. The wakers are indexed by the record's index in the batch.
     Waiting(Vec<Option<Waker>>),
-    Settled(Result<Placed, Error>),
+    Settled/*>Completed*/(Result<Placed, Error>),
 }
 
 impl Settlement {
@@ -51,8 +52,8 @@ impl Settlement {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The first result counts.
-    pub(super) fn settle(&self, result: Result<Placed, Error>) {
+    /// Stores the batch's result, and wakes all waiting records. Only the first call has an effect.
+    pub(super) fn settle/*>complete*/(&self, result: Result<Placed, Error>) {
         let mut state = self.lock();
         let State::Waiting(wakers) = &mut *state else {
             return;
@@ -63,14 +64,15 @@ impl Settlement {
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
-    fn poll(&self, place: usize, context: &Context<'_>) -> Poll<Result<Placed, Error>> {
+    /// Returns the batch's result, or registers the waker of one record.
+    fn poll(&self, record_index: usize, context: &Context<'_>) -> Poll<Result<Placed, Error>> {
         match &mut *self.lock() {
             State::Settled(result) => Poll::Ready(result.clone()),
             State::Waiting(wakers) => {
-                if wakers.len() <= place {
-                    wakers.resize(place + 1, None);
+                if wakers.len() <= record_index {
+                    wakers.resize(record_index + 1, None);
                 }
-                let slot = &mut wakers[place];
+                let slot = &mut wakers[record_index];
                 if !slot.as_ref().is_some_and(|w| w.will_wake(context.waker())) {
                     *slot = Some(context.waker().clone());
                 }
@@ -79,18 +81,19 @@ impl Settlement {
         }
     }
 
-    /// The acknowledgement of the record at this place in the batch.
-    pub(super) fn ack(&self, place: u32) -> Ack {
+    /// Returns the acknowledgement future of one record of the batch.
+    pub(super) fn ack(&self, record_index: u32) -> Ack {
         Ack {
             settlement: self.clone(),
-            place,
+            place: record_index,
         }
     }
 }
 
-/// Owned by whoever must settle a batch. Dropped, nobody will: everyone is told so.
+/// The duty to complete a batch. Dropping it without a result fails the batch's records with
+/// `Closed`.
 #[derive(Debug)]
-pub(super) struct Settles(pub(super) Settlement);
+pub(super) struct Settles/*>CompletionGuard*/(pub(super) Settlement);
 
 impl Drop for Settles {
     fn drop(&mut self) {
@@ -98,23 +101,24 @@ impl Drop for Settles {
     }
 }
 
-/// Batches that were settled, for those who flush, commit and count.
+/// A summary of batches that have succeeded or failed, for flushes, commits and counters.
 #[derive(Default)]
-pub(super) struct Settled {
-    pub ids: Vec<u64>,
+pub(super) struct Settled/*>CompletedBatches*/ {
+    pub ids/*>batch_ids*/: Vec<u64>,
     pub records_written: u64,
     pub records_failed: u64,
-    /// Of the first batch that failed.
-    pub error: Option<Error>,
+    /// The error of the first batch that failed.
+    pub error/*>first_error*/: Option<Error>,
 }
 
 impl Settled {
-    /// Settles one more batch.
-    pub(super) fn add(
+    /// Completes a batch with `result`, which resolves its acknowledgements, and adds it to the
+    /// summary.
+    pub(super) fn add/*>complete*/(
         &mut self,
-        id: u64,
+        batch_id: u64,
         records: i32,
-        settles: &Settles,
+        completion: &Settles,
         result: Result<Placed, Error>,
     ) {
         let records = u64::from(records.unsigned_abs());
@@ -125,29 +129,31 @@ impl Settled {
                 self.error.get_or_insert_with(|| error.clone());
             }
         }
-        self.ids.push(id);
-        settles.0.settle(result);
+        self.ids.push(batch_id);
+        completion.0.settle(result);
     }
 }
 
-/// Resolves when a record is acknowledged or given up. Dropping it changes nothing: the record is
-/// sent all the same. In a transaction, an acknowledged record still counts only with the commit.
+/// A future that resolves when a record is acknowledged or has failed. The record is sent even if
+/// this is dropped. In a transaction, an acknowledged record counts only once the transaction
+/// commits.
 #[derive(Debug)]
 pub struct Ack {
-    settlement: Settlement,
-    place: u32,
+    settlement/*>completion*/: Settlement,
+    /// The record's index in its batch.
+    place/*>record_index*/: u32,
 }
 
 impl Future for Ack {
     type Output = Result<Acknowledged, Error>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let settled = self.settlement.poll(self.place as usize, context);
-        settled.map(|result| {
-            result.map(|placed| Acknowledged {
+        let polled = self.settlement.poll(self.place as usize, context);
+        polled.map(|result| {
+            result.map(|appended| Acknowledged {
                 partition: self.settlement.partition,
-                offset: placed.base_offset.plus(i64::from(self.place)),
-                append_time: placed.append_time,
+                offset: appended.base_offset.plus(i64::from(self.place)),
+                append_time: appended.append_time,
             })
         })
     }

@@ -1,4 +1,4 @@
-//! Answers to Produce.
+//! Decodes Produce responses.
 
 use corelog_base::{Offset, TimestampMs};
 use corelog_wire::native::{Api, transactions, v1, v2};
@@ -8,11 +8,11 @@ use crate::error::check;
 use crate::reply::Reply;
 use crate::{Error, Kind};
 
-/// What became of each part, in the order of the request.
+/// Decodes the result of each batch from a Produce response, in request order.
 ///
 /// # Errors
-/// `Protocol` if this is no answer to so many parts.
-pub(super) fn outcomes(reply: &Reply, count: usize) -> Result<Vec<Result<Placed, Error>>, Error> {
+/// `Protocol` if the reply is not a Produce response for `count` batches.
+pub(super) fn outcomes/*>decode_outcomes*/(reply: &Reply, count: usize) -> Result<Vec<Result<Placed, Error>>, Error> {
     let version = reply.meta.header().version;
     reply.expect(Api::Produce, version)?;
     let outcome = |error: i16, base_offset: i64, append_time: i64| {
@@ -27,7 +27,7 @@ pub(super) fn outcomes(reply: &Reply, count: usize) -> Result<Vec<Result<Placed,
             let response = reply.meta.read::<v1::ProduceResponse>()?;
             let parts = response.parts.iter();
             parts
-                .map(|p| outcome(p.error.to_native(), p.base_offset.to_native(), -1))
+                .map(|part| outcome(part.error.to_native(), part.base_offset.to_native(), -1))
                 .collect()
         }
         2 | 3 => {
@@ -37,19 +37,19 @@ pub(super) fn outcomes(reply: &Reply, count: usize) -> Result<Vec<Result<Placed,
             };
             parts
                 .iter()
-                .map(|p| {
-                    let append_time = p.append_time.to_native();
-                    outcome(p.error.to_native(), p.base_offset.to_native(), append_time)
+                .map(|part| {
+                    let append_time = part.append_time.to_native();
+                    outcome(part.error.to_native(), part.base_offset.to_native(), append_time)
                 })
                 .collect()
         }
         version => {
-            let context = format!("a Produce was answered in version {version}");
+            let context = format!("the Produce response has the unknown version {version}");
             return Err(Error::new(Kind::Protocol, context));
         }
     };
     if outcomes.len() != count {
-        let context = "a Produce was answered for other partitions";
+        let context = "the Produce response doesn't match the requested partitions";
         return Err(Error::new(Kind::Protocol, context));
     }
     Ok(outcomes)

@@ -1,4 +1,4 @@
-//! What a producer is made from.
+//! The settings and the builder of a producer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +17,19 @@ use crate::client::Wanted;
 use crate::error::check;
 use crate::{Client, Error, Kind};
 
-/// When a record counts as written. Either way it is flushed as the topic's `durability` says.
+/// The condition for acknowledging a record. Either way it is flushed as the topic's `durability`
+/// requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acks {
-    /// Once it is committed.
+    /// Acknowledges a record once it is committed.
     Committed,
-    /// Once it is committed and `min.insync.replicas` have it.
+    /// Acknowledges a record once it is committed and `min.insync.replicas` have it.
     All,
 }
 
 impl Acks {
-    pub(super) fn number(self) -> i16 {
+    /// Returns the `acks` value of a Produce request.
+    pub(super) fn number/*>wire_value*/(self) -> i16 {
         match self {
             Self::Committed => 1,
             Self::All => -1,
@@ -35,21 +37,26 @@ impl Acks {
     }
 }
 
+/// The settings of a producer. [`ProducerBuilder`] describes them.
 #[derive(Clone, Debug)]
-pub(super) struct Options {
+pub(super) struct Options/*>ProducerOptions*/ {
     pub acks: Acks,
     pub codec: Codec,
     pub idempotent: bool,
-    pub in_flight: usize,
+    /// The maximum number of unacknowledged batches per partition.
+    pub in_flight/*>in_flight_max*/: usize,
+    /// The maximum size of a batch before compression.
     pub batch_bytes: usize,
+    /// The limit of unacknowledged bytes, over all partitions.
     pub buffer_bytes: u32,
     pub delivery_timeout: Duration,
+    /// Whether the broker may create missing topics.
     pub create_topic: bool,
     pub partitioner: Partitioner,
     pub transactional_id: Option<String>,
 }
 
-/// Bounds and habits of a [`Producer`].
+/// The settings of a [`Producer`].
 #[derive(Clone)]
 pub struct ProducerBuilder {
     client: Client,
@@ -77,57 +84,58 @@ impl ProducerBuilder {
         }
     }
 
-    /// [`Acks::All`] if not set.
+    /// Sets when a record is acknowledged; [`Acks::All`] by default.
     pub fn acks(mut self, acks: Acks) -> Self {
         self.options.acks = acks;
         self
     }
 
-    /// How batches are compressed; not at all if not set.
+    /// Sets the compression of batches; none by default.
     pub fn compression(mut self, codec: Codec) -> Self {
         self.options.codec = codec;
         self
     }
 
-    /// `false`: a batch whose acknowledgement got lost may be written twice, and out of order.
+    /// Turns idempotence on or off; on by default. Without it, a batch whose acknowledgement was
+    /// lost may be written twice, and out of order.
     pub fn idempotent(mut self, idempotent: bool) -> Self {
         self.options.idempotent = idempotent;
         self
     }
 
-    /// Batches of one partition under way, 1 to 5; 5 if not set.
+    /// Sets the maximum number of batches in flight per partition, 1 to 5; 5 by default.
     pub fn in_flight(mut self, batches: usize) -> Self {
         self.options.in_flight = batches;
         self
     }
 
-    /// Bytes of a batch before compression; 1,000,000 if not set. A record that is larger goes
-    /// alone. Must not be above the topic's `max.message.bytes`.
+    /// Sets the maximum size of a batch before compression; 1,000,000 by default. A larger record
+    /// gets a batch of its own. Must not be above the topic's `max.message.bytes`.
     pub fn batch_bytes(mut self, bytes: usize) -> Self {
         self.options.batch_bytes = bytes;
         self
     }
 
-    /// Bytes of records that are not acknowledged yet, in all: [`Producer::send`] waits for room.
-    /// 32 MiB if not set.
+    /// Sets the limit of unacknowledged bytes, over all partitions; 32 MiB by default.
+    /// [`Producer::send`] waits at this limit.
     pub fn buffer_bytes(mut self, bytes: u32) -> Self {
         self.options.buffer_bytes = bytes;
         self
     }
 
-    /// How long a record is tried; 120 s if not set.
+    /// Sets how long a record is retried before it fails; 120 s by default.
     pub fn delivery_timeout(mut self, time: Duration) -> Self {
         self.options.delivery_timeout = time;
         self
     }
 
-    /// Lets the broker create each topic that is missing, where it is set to do so.
+    /// Lets the broker create each missing topic, if it has auto-creation enabled.
     pub fn create_topic(mut self) -> Self {
         self.options.create_topic = true;
         self
     }
 
-    /// Chooses the partitions of records that name none; [`Partitioner::java`] if not set. To keep the keys of a
+    /// Chooses the partitions of records that name none; [`Partitioner::java`] by default. To keep the keys of a
     /// program that used rust-rdkafka or librdkafka in their partitions, take [`Partitioner::librdkafka`].
     pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
         self.options.partitioner = partitioner;
@@ -142,35 +150,37 @@ impl ProducerBuilder {
         TransactionalBuilder::new(self.client.clone(), self, id)
     }
 
-    /// Finds the topic, and gets the number by which the broker knows this producer's batches.
+    /// Looks up the topic, gets a producer id if the producer is idempotent, and starts the sending
+    /// task.
     ///
     /// # Cancel safety
     /// Safe. With [`ProducerBuilder::create_topic`], the topic may have been created.
     ///
     /// # Errors
-    /// An unknown topic; `Invalid` for bounds that cannot be.
+    /// If the topic is unknown. `Invalid` for a setting that is out of range.
     pub async fn build(mut self) -> Result<Producer, Error> {
-        let refused = |what: &str| Err(Error::new(Kind::Invalid, what));
+        let invalid = |message: &str| Err(Error::new(Kind::Invalid, message));
         if !(1..=IN_FLIGHT_MAX).contains(&self.options.in_flight) {
-            return refused("a producer has 1 to 5 batches of a partition under way");
+            return invalid("`in_flight` must be from 1 to 5");
         }
         if self.options.batch_bytes == 0 || self.options.buffer_bytes == 0 {
-            return refused("a batch and a buffer take a byte or more");
+            return invalid("`batch_bytes` and `buffer_bytes` must be at least 1");
         }
         let is_transactional = self.options.transactional_id.is_some();
         if is_transactional && !self.options.idempotent {
-            return refused("a transactional producer is idempotent: leave out idempotent(false)");
+            return invalid("a transactional producer is idempotent: leave out idempotent(false)");
         }
         let client = &self.client;
         let destination = find(client, &self.topic, &self.options).await?;
+        // A transactional producer gets its id and epoch from the transaction coordinator.
         let identity = if self.options.idempotent && !is_transactional {
             Some(client.retrying(|| identity(client)).await?)
         } else {
             None
         };
-        // One batch always fits a frame.
-        let front = client.retrying(|| client.front()).await?;
-        let frame_bytes = front.hello().payload_bytes_max;
+        // Cap the batch size, so that one batch always fits a frame.
+        let home = client.retrying(|| client.front()).await?;
+        let frame_bytes = home.hello().payload_bytes_max;
         let frame_bytes = usize::try_from(frame_bytes).unwrap_or(usize::MAX);
         self.options.batch_bytes = self.options.batch_bytes.min(frame_bytes);
         let shared = Arc::new(Shared::new(&self.options));
@@ -181,29 +191,29 @@ impl ProducerBuilder {
     }
 }
 
-/// Finds a topic, or has it created if the options say so.
-pub(super) async fn find(
+/// Looks up a topic and watches its routes. The broker creates it if the options allow that.
+pub(super) async fn find/*>find_destination*/(
     client: &Client,
     topic: &str,
     options: &Options,
 ) -> Result<Destination, Error> {
-    let wanted = if options.create_topic {
+    let query = if options.create_topic {
         Wanted::OrCreate(topic)
     } else {
         Wanted::Named(topic)
     };
-    Ok(Destination::new(client.follow(wanted).await?))
+    Ok(Destination::new(client.follow(query).await?))
 }
 
-/// A new number of a producer. One try.
-pub(super) async fn identity(client: &Client) -> Result<Identity, Error> {
-    let front = client.front().await?;
+/// Requests a new producer id and epoch. Makes one attempt.
+pub(super) async fn identity/*>request_producer_id*/(client: &Client) -> Result<Identity, Error> {
+    let home = client.front().await?;
     let request = InitProducerRequest { flags: 0 };
-    let asked = |correlation| encode(correlation, 0, &request, Vec::new());
-    let reply = front.call(Api::InitProducer, asked).await?;
+    let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
+    let reply = home.call(Api::InitProducer, encode_request).await?;
     let response = reply.meta.read::<InitProducerResponse>()?;
     check(response.error.to_native(), "", || {
-        "get a producer's number".to_owned()
+        "get a producer id".to_owned()
     })?;
     Ok(Identity {
         id: corelog_base::ProducerId(response.id.to_native()),
@@ -212,7 +222,8 @@ pub(super) async fn identity(client: &Client) -> Result<Identity, Error> {
 }
 
 impl Client {
-    /// A producer whose [`Producer::send`] writes to this topic; see [`ProducerBuilder`].
+    /// Returns the builder of a producer whose [`Producer::send`] writes to this topic; see
+    /// [`ProducerBuilder`].
     pub fn producer(&self, topic: impl Into<String>) -> ProducerBuilder {
         ProducerBuilder::new(self.clone(), topic.into())
     }

@@ -1,25 +1,25 @@
-//! One partition's batches under way: their numbers, and what becomes of them. No I/O, no clock.
+//! One partition's batches in flight: their sequence numbers and outcomes. No I/O, no clock.
 //!
-//! Why nothing is written twice or out of order:
-//! - A batch keeps its sequence through all tries, and the broker remembers the last five of a
-//!   producer. So no batch is sent before the fifth one before it is settled, even where those in
-//!   between are: the broker would forget a batch that is to be tried again.
-//! - A producer that a partition has never seen may begin at any sequence. So until the first batch
-//!   of an epoch is acknowledged, it is alone under way.
-//! - After an error that may pass nothing is sent until every batch under way has its answer; then
-//!   all that are left are sent again, in order.
-//! - When a batch is given up, nobody knows whether it, or a copy of it that is still on its way,
-//!   was or will be written. What follows goes under the next epoch, from sequence 0, and the broker
-//!   refuses what is late. Batches behind one that was given up for its time are given up too.
-//! - Batches behind a batch that the broker refused were not written (they would have left a gap), so
-//!   they get new numbers. Those before it may have been written: they keep theirs, and have their
-//!   answer first.
-//! - An earlier try may have written the batch that is refused now. Then those behind it keep their
-//!   numbers, too, until the broker says that it misses something.
-//! - A new leader knows all batches that were committed before it, and the old one commits no more. So batches that
-//!   the old one has not answered are sent to the new one, as after a broken connection.
-//! - In a transaction, the coordinator gives the epoch, and no batch gets new numbers. A batch that fails there fails
-//!   its transaction, and nothing more of that one is sent.
+//! These rules prevent duplicates and reordering:
+//! - A batch keeps its sequence through all attempts, and the broker remembers a producer's last
+//!   five batches. So no batch is sent until the fifth before it is complete, even if those in
+//!   between are. Otherwise the broker would forget a batch that may be retried.
+//! - A partition accepts any first sequence from an unknown producer. So the first batch of an
+//!   epoch is alone in flight until it is acknowledged.
+//! - After a retriable error, nothing is sent until every batch in flight has its response. Then
+//!   the remaining batches are resent, in order.
+//! - When a batch is given up, it may have been written, or an attempt may still be on its way. So
+//!   later batches use the next epoch, from sequence 0, and the broker rejects late attempts. The
+//!   batches after one that has timed out are given up too.
+//! - The batches after a rejected batch were not written, because they would have left a gap. They
+//!   get new sequences. The batches before it may have been written: they keep their sequences, and
+//!   must complete first.
+//! - An earlier attempt may have written the batch that is rejected now. Then the batches after it
+//!   keep their sequences too, until the broker reports a gap.
+//! - A new leader has all batches that were committed before it, and the old leader commits no
+//!   more. So batches without a response go to the new leader, as after a broken connection.
+//! - In a transaction, the coordinator assigns the epoch, and no batch gets a new sequence. A batch
+//!   that fails also fails its transaction, and nothing more of that transaction is sent.
 
 use std::collections::VecDeque;
 
@@ -34,85 +34,95 @@ use super::ack::{Placed, Settled, Settles};
 use super::open::OpenBatch;
 use crate::{Error, Kind};
 
-/// The broker remembers so many batches of a producer in a partition.
+/// The maximum number of batches in flight per partition. The broker remembers this many per
+/// producer to detect duplicates.
 pub(super) const IN_FLIGHT_MAX: usize = 5;
 
-/// What makes tries recognisable.
+/// A producer id and epoch, by which the broker recognises retried batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Identity {
+pub(super) struct Identity/*>ProducerIdentity*/ {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }
 
-/// A request's number in the driver.
-pub(super) type Request = u64;
+/// The driver's number for one Produce request.
+pub(super) type Request/*>RequestId*/ = u64;
 
-struct Batch {
+/// An encoded batch that was sent at least once, and is kept for retries.
+struct Batch/*>InFlightBatch*/ {
+    /// The accumulator's id for the batch. Later batches have higher ids.
     id: u64,
     bytes: Bytes,
-    records: i32,
-    settles: Settles,
+    records/*>record_count*/: i32,
+    settles/*>completion*/: Settles,
+    /// The time at which the delivery timeout expires.
     deadline: Instant,
-    /// The request that carries it; none if it is to be sent again, or settled.
-    request: Option<Request>,
-    /// Under which numbers it goes, counted by [`Lane::forsake_from`].
-    era: u64,
-    /// It was not written, and must get a number of the present era.
-    renumber: bool,
-    /// An earlier try may have written it.
-    in_doubt: bool,
-    /// It only keeps its place, behind one that is not settled.
-    settled: bool,
-    _room: OwnedSemaphorePermit,
+    /// The request that carries the batch. `None` if the batch awaits a retry, or is complete.
+    request/*>request_id*/: Option<Request>,
+    /// The run of sequence numbers that the batch belongs to. See [`Lane::forsake_from`].
+    era/*>generation*/: u64,
+    /// Whether the batch was not written, and must get a sequence of the current generation.
+    renumber/*>needs_new_sequence*/: bool,
+    /// Whether an earlier attempt may have written the batch.
+    in_doubt/*>may_be_written*/: bool,
+    /// Whether the batch has its result. It still counts as in flight until all earlier batches are
+    /// complete.
+    settled/*>is_complete*/: bool,
+    /// The batch's space in the producer's buffer, which is freed on drop.
+    _room/*>_buffer_permit*/: OwnedSemaphorePermit,
 }
 
 impl Batch {
-    fn is_due(&self) -> bool {
+    fn is_due/*>awaits_retry*/(&self) -> bool {
         self.request.is_none() && !self.settled
     }
 }
 
-/// Whether batches flow.
-enum Standing {
-    Flowing,
-    /// Waits for the answers to what is under way; then it sends again what is left.
+/// Whether a partition is sending, or recovering from an error.
+enum Standing/*>SendState*/ {
+    Flowing/*>Sending*/,
+    /// Waits for the responses to all batches in flight, before the remaining ones are resent.
     Draining {
+        /// The first retriable error. `None` if the retry needs no back-off.
         error: Option<Error>,
     },
-    /// Sends again from this moment on.
+    /// Backs off until this time.
     Paused(Instant),
 }
 
-/// Whose batches they are.
+/// The producer id and epoch with which a partition's batches are stamped.
 #[derive(Clone, Copy, PartialEq)]
-enum Numbering {
-    /// Retries may write twice.
+enum Numbering/*>Sequencing*/ {
+    /// Idempotence is off, so a retry may write twice.
     Off,
-    As(Identity),
-    /// As the transaction of the last batch.
-    Transaction(Identity),
-    /// The epochs of the last id are used up.
+    /// The producer is idempotent, and bumps the epoch by itself.
+    As/*>Idempotent*/(Identity),
+    /// The id and epoch are those of the last batch's transaction.
+    Transaction/*>Transactional*/(Identity),
+    /// The epochs of the producer id are used up. Nothing is sent until there is a new id.
     Exhausted,
 }
 
-pub(super) struct Lane {
-    numbering: Numbering,
-    /// Of the next new batch.
-    sequence: i32,
-    /// How often the numbers began anew.
-    era: u64,
-    /// The broker has acknowledged a batch of this era.
-    established: bool,
-    /// The last batch that was refused after a try that may have written it: there is a gap behind it,
-    /// or there is none.
-    gap_behind: Option<u64>,
+/// The sent batches of one partition. It assigns sequence numbers, and decides which batches are
+/// retried, renumbered or failed.
+pub(super) struct Lane/*>InFlightQueue*/ {
+    numbering/*>sequencing*/: Numbering,
+    /// The base sequence of the next new batch.
+    sequence/*>next_sequence*/: i32,
+    /// The number of times that the sequences were restarted.
+    era/*>generation*/: u64,
+    /// Whether the broker has acknowledged a batch since the sequences last started at 0.
+    established/*>is_established*/: bool,
+    /// The id of the last batch that was rejected after an attempt that may have written it.
+    /// Whether it left a sequence gap is unknown.
+    gap_behind/*>possible_gap_after*/: Option<u64>,
     in_flight_max: usize,
     batches: VecDeque<Batch>,
-    standing: Standing,
-    /// Why the last try failed.
-    last: Option<Error>,
-    /// Batches that were settled since the driver last asked.
-    settled: Settled,
+    standing/*>state*/: Standing,
+    /// The error of the last failed attempt. A success clears it.
+    last/*>last_error*/: Option<Error>,
+    /// The batches that have completed since the driver last took them.
+    settled/*>completed*/: Settled,
 }
 
 impl Lane {
@@ -131,8 +141,8 @@ impl Lane {
         }
     }
 
-    /// Whether the broker recognises a second try.
-    pub(super) fn is_numbered(&self) -> bool {
+    /// Returns whether batches have sequence numbers, so that the broker recognises a retry.
+    pub(super) fn is_numbered/*>is_idempotent*/(&self) -> bool {
         !matches!(self.numbering, Numbering::Off)
     }
 
@@ -140,26 +150,29 @@ impl Lane {
         matches!(self.numbering, Numbering::Transaction(_))
     }
 
+    /// Returns whether the epochs are used up, so that a new producer id is needed.
     pub(super) fn needs_identity(&self) -> bool {
         matches!(self.numbering, Numbering::Exhausted)
     }
 
+    /// Adopts a new producer id, but only if the old one is used up.
     pub(super) fn set_identity(&mut self, identity: Identity) {
         if self.needs_identity() {
             self.numbering = Numbering::As(identity);
         }
     }
 
-    /// Why the last try failed, if none has succeeded since.
+    /// Returns the error of the last failed attempt, if none has succeeded since.
     pub(super) fn last_error(&self) -> Option<&Error> {
         self.last.as_ref()
     }
 
-    pub(super) fn take_settled(&mut self) -> Settled {
+    /// Takes the summary of the batches that have completed since the last call.
+    pub(super) fn take_settled/*>take_completed*/(&mut self) -> Settled {
         std::mem::take(&mut self.settled)
     }
 
-    /// When it wants to send again, if it waits for that.
+    /// Returns the end of the back-off, if the partition is paused.
     pub(super) fn paused_until(&self) -> Option<Instant> {
         match self.standing {
             Standing::Paused(until) => Some(until),
@@ -167,7 +180,9 @@ impl Lane {
         }
     }
 
-    fn window(&self) -> usize {
+    /// Returns how many batches may be in flight now: only one until the first of an epoch is
+    /// acknowledged.
+    fn window/*>in_flight_limit*/(&self) -> usize {
         match (self.numbering, self.established) {
             (Numbering::As(_) | Numbering::Transaction(_), false) => 1,
             (Numbering::Exhausted, _) => 0,
@@ -175,22 +190,23 @@ impl Lane {
         }
     }
 
-    /// Batches that have no answer yet.
-    pub(super) fn under_way(&self) -> usize {
+    /// Returns the number of batches that await a response.
+    pub(super) fn under_way/*>in_flight_count*/(&self) -> usize {
         self.batches.iter().filter(|b| b.request.is_some()).count()
     }
 
-    /// Whether a new batch may be sent now.
-    pub(super) fn has_room(&self) -> bool {
-        let flowing = matches!(self.standing, Standing::Flowing);
-        flowing && self.batches.len() < self.window() && !self.batches.iter().any(Batch::is_due)
+    /// Returns whether a new batch may be sent now.
+    pub(super) fn has_room/*>can_send_new*/(&self) -> bool {
+        let is_sending = matches!(self.standing, Standing::Flowing);
+        is_sending && self.batches.len() < self.window() && !self.batches.iter().any(Batch::is_due)
     }
 
-    /// Numbers a batch and sends it with this request.
-    pub(super) fn send(&mut self, open: OpenBatch, deadline: Instant, request: Request) -> Bytes {
+    /// Gives a new batch its sequence, encodes it, and tracks it as part of this request. Returns
+    /// the bytes to send.
+    pub(super) fn send/*>start_batch*/(&mut self, unsent: OpenBatch, deadline: Instant, request_id: Request) -> Bytes {
         debug_assert!(self.has_room());
-        let mut builder = open.builder;
-        if let Some(identity) = open.transaction {
+        let mut builder = unsent.builder;
+        if let Some(identity) = unsent.transaction {
             self.join(identity);
             builder.transactional();
         }
@@ -199,32 +215,35 @@ impl Lane {
         builder.producer(state);
         let bytes = builder.finish().freeze();
         self.batches.push_back(Batch {
-            id: open.id,
+            id: unsent.id,
             bytes: bytes.clone(),
             records,
-            settles: open.settles,
+            settles: unsent.settles,
             deadline,
-            request: Some(request),
+            request: Some(request_id),
             era: self.era,
             renumber: false,
             in_doubt: false,
             settled: false,
-            _room: open.room,
+            _room: unsent.room,
         });
         bytes
     }
 
-    /// Each transaction has its own epoch, whose sequences start at 0.
-    fn join(&mut self, identity: Identity) {
+    /// Switches to a transaction's id and epoch, if they are new. Each transaction's sequences
+    /// start at 0.
+    fn join/*>enter_transaction*/(&mut self, identity: Identity) {
         if self.numbering != Numbering::Transaction(identity) {
-            assert!(self.is_empty(), "the last transaction is settled");
+            assert!(self.is_empty(), "the previous transaction's batches are complete");
             self.numbering = Numbering::Transaction(identity);
             self.sequence = 0;
             self.established = false;
         }
     }
 
-    fn number(&mut self, records: i32) -> ProducerState {
+    /// Returns the producer id, epoch and base sequence for a batch, and advances the sequence by
+    /// `records`.
+    fn number/*>assign_sequence*/(&mut self, records: i32) -> ProducerState {
         let (Numbering::As(identity) | Numbering::Transaction(identity)) = self.numbering else {
             return ProducerState::NONE;
         };
@@ -238,8 +257,9 @@ impl Lane {
         state
     }
 
-    /// The next batch that is sent again with this request, if one may be at this moment.
-    pub(super) fn resend(&mut self, now: Instant, request: Request) -> Option<Bytes> {
+    /// Returns the oldest batch that awaits a retry, if it may be sent now, and tracks it as part
+    /// of this request.
+    pub(super) fn resend/*>next_retry*/(&mut self, now: Instant, request_id: Request) -> Option<Bytes> {
         if self.needs_identity() {
             return None;
         }
@@ -248,29 +268,30 @@ impl Lane {
         {
             self.standing = Standing::Flowing;
         }
-        let flowing = matches!(self.standing, Standing::Flowing);
+        let is_sending = matches!(self.standing, Standing::Flowing);
         let window = self.window();
-        if !flowing || self.under_way() >= window {
+        if !is_sending || self.under_way() >= window {
             return None;
         }
-        let at = self.batches.iter().position(Batch::is_due)?;
-        if self.batches[at].renumber {
-            if at > 0 {
-                // What keeps its number has its answer first.
+        let index = self.batches.iter().position(Batch::is_due)?;
+        if self.batches[index].renumber {
+            if index > 0 {
+                // The earlier batches keep their sequences, and must complete first.
                 return None;
             }
             self.renumber_all();
         }
-        let batch = &mut self.batches[at];
-        batch.request = Some(request);
+        let batch = &mut self.batches[index];
+        batch.request = Some(request_id);
         Some(batch.bytes.clone())
     }
 
+    /// Stamps all incomplete batches with the current epoch and with new sequences.
     fn renumber_all(&mut self) {
         self.batches.retain(|batch| !batch.settled);
-        for at in 0..self.batches.len() {
-            let state = self.number(self.batches[at].records);
-            let batch = &mut self.batches[at];
+        for index in 0..self.batches.len() {
+            let state = self.number(self.batches[index].records);
+            let batch = &mut self.batches[index];
             let mut bytes = BytesMut::from(&batch.bytes[..]);
             stamp_producer(&mut bytes, state);
             batch.bytes = bytes.freeze();
@@ -280,13 +301,14 @@ impl Lane {
         }
     }
 
-    /// The topic is another one now: nothing that was written is there.
-    pub(super) fn start_over(&mut self) {
+    /// Restarts the sequences, because the topic was created again and has none of the earlier
+    /// batches.
+    pub(super) fn start_over/*>reset_for_new_topic*/(&mut self) {
         self.forsake_from(0);
     }
 
-    /// What was sent with one request goes with another.
-    pub(super) fn moved(&mut self, from: Request, to: Request) {
+    /// Records that the batch of request `from` is sent with request `to` instead.
+    pub(super) fn moved/*>move_to_request*/(&mut self, from: Request, to: Request) {
         for batch in &mut self.batches {
             if batch.request == Some(from) {
                 batch.request = Some(to);
@@ -294,82 +316,87 @@ impl Lane {
         }
     }
 
-    /// Nothing waits for an answer or to be sent again.
+    /// Returns whether no batch awaits a response or a retry.
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
 
-    /// No answer is awaited any more for the batches under way. `error` is one that may pass.
-    pub(super) fn abandon(&mut self, error: &Error) {
+    /// Stops waiting for the responses in flight, and queues their batches for a retry. `error`
+    /// must be retriable.
+    pub(super) fn abandon/*>abandon_requests*/(&mut self, error: &Error) {
         debug_assert!(error.is_retriable());
-        for at in 0..self.batches.len() {
-            if self.batches[at].request.is_some() {
-                self.refused(at, error.clone());
+        for index in 0..self.batches.len() {
+            if self.batches[index].request.is_some() {
+                self.refused(index, error.clone());
             }
         }
     }
 
-    /// What became of the batch that `request` carried.
-    pub(super) fn answered(&mut self, request: Request, answer: Result<Placed, Error>) {
-        let mut all = self.batches.iter();
-        let Some(at) = all.position(|batch| batch.request == Some(request)) else {
-            // It was given up meanwhile.
+    /// Applies the broker's result for the batch that this request carried.
+    pub(super) fn answered/*>handle_result*/(&mut self, request_id: Request, result: Result<Placed, Error>) {
+        let mut batches = self.batches.iter();
+        let Some(index) = batches.position(|batch| batch.request == Some(request_id)) else {
+            // The batch has failed or was abandoned meanwhile.
             return;
         };
-        match answer {
-            Ok(placed) => {
-                let batch = &self.batches[at];
+        match result {
+            Ok(appended) => {
+                let batch = &self.batches[index];
                 self.established |= batch.era == self.era;
+                // A success after the rejected batch shows that it left no gap.
                 self.gap_behind = self.gap_behind.filter(|refused| *refused > batch.id);
                 self.last = None;
-                self.settle(at, Ok(placed));
+                self.settle(index, Ok(appended));
             }
-            Err(error) => self.refused(at, error),
+            Err(error) => self.refused(index, error),
         }
     }
 
-    fn refused(&mut self, at: usize, error: Error) {
+    /// Decides what an error means for the batch at `index`: a retry, new sequences, or failure of
+    /// this batch or of all.
+    fn refused/*>handle_error*/(&mut self, index: usize, error: Error) {
         let code = match error.kind {
             Kind::Broker(code) => code,
             _ => ErrorCode::NONE,
         };
         let draining = matches!(self.standing, Standing::Draining { .. });
         match code {
-            // It comes behind a batch that is to be sent again, or that was refused.
-            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if at > 0 || draining => {
-                self.batches[at].request = None;
+            // The gap is expected: an earlier batch awaits a retry, or was rejected.
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if index > 0 || draining => {
+                self.batches[index].request = None;
                 self.drain(None);
             }
             _ if self.is_transactional() && !error.is_retriable() => self.give_up(&error),
-            // So the refused batch before it was not written, nor was this one.
+            // The gap shows that the earlier rejected batch was not written. Neither was this one.
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if self.gap_behind.is_some() => {
-                self.batches[at].request = None;
-                self.forsake_from(at);
+                self.batches[index].request = None;
+                self.forsake_from(index);
                 self.drain(None);
             }
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
             | ErrorCode::UNKNOWN_PRODUCER_ID
             | ErrorCode::INVALID_PRODUCER_EPOCH
             | ErrorCode::PRODUCER_FENCED => {
-                let context = format!("{error}: the broker misses what was written before");
+                let context = format!("{error}: the broker lacks this producer's earlier batches");
                 self.give_up(&Error::new(Kind::Sequence, context));
             }
             _ if error.is_retriable() => {
-                self.batches[at].request = None;
-                self.batches[at].in_doubt = true;
+                self.batches[index].request = None;
+                self.batches[index].in_doubt = true;
                 self.last = Some(error.clone());
                 self.drain(Some(error));
             }
-            // An earlier try wrote it, so long ago that its place is forgotten.
-            ErrorCode::DUPLICATE_SEQUENCE_NUMBER => self.settle(at, Err(error)),
-            // The broker says no, and has not written it.
+            // An earlier attempt wrote the batch, so long ago that the broker no longer has its
+            // offset.
+            ErrorCode::DUPLICATE_SEQUENCE_NUMBER => self.settle(index, Err(error)),
+            // The broker has rejected this attempt for good, without writing it.
             code if code.0 > 0 => {
-                if self.batches[at].in_doubt {
-                    self.gap_behind = Some(self.batches[at].id);
+                if self.batches[index].in_doubt {
+                    self.gap_behind = Some(self.batches[index].id);
                 } else {
-                    self.forsake_from(at + 1)
+                    self.forsake_from(index + 1)
                 }
-                self.settle(at, Err(error));
+                self.settle(index, Err(error));
                 self.drain(None);
             }
             // Whether it was written is not known.
@@ -377,16 +404,17 @@ impl Lane {
         }
     }
 
-    fn drain(&mut self, error: Option<Error>) {
+    /// Stops sending until all batches in flight have their responses. The first error is kept.
+    fn drain/*>begin_draining*/(&mut self, error: Option<Error>) {
         match &mut self.standing {
             Standing::Draining { error: first } => *first = first.take().or(error),
             _ => self.standing = Standing::Draining { error },
         }
     }
 
-    /// Once every batch has its answer: why the rest is sent again, and that `pause` is awaited.
-    /// Without an error it is sent at once.
-    pub(super) fn drained(&mut self) -> Option<Option<Error>> {
+    /// Returns `Some` once draining is over. The caller must then call [`Lane::pause`]. The inner
+    /// value is the error that calls for a back-off, or `None` for an immediate retry.
+    pub(super) fn drained/*>take_drain_result*/(&mut self) -> Option<Option<Error>> {
         let Standing::Draining { error } = &mut self.standing else {
             return None;
         };
@@ -396,12 +424,15 @@ impl Lane {
         Some(error.take())
     }
 
+    /// Holds back all sending until the given time.
     pub(super) fn pause(&mut self, until: Instant) {
         self.standing = Standing::Paused(until);
     }
 
-    fn settle(&mut self, at: usize, result: Result<Placed, Error>) {
-        if let Some(batch) = self.batches.get_mut(at) {
+    /// Completes the batch at `index` with `result`, and drops the complete batches at the front of
+    /// the queue.
+    fn settle/*>complete*/(&mut self, index: usize, result: Result<Placed, Error>) {
+        if let Some(batch) = self.batches.get_mut(index) {
             self.settled
                 .add(batch.id, batch.records, &batch.settles, result);
             batch.settled = true;
@@ -410,14 +441,14 @@ impl Lane {
         while self.batches.pop_front_if(|batch| batch.settled).is_some() {}
     }
 
-    /// Whether the time of the oldest batch is up.
+    /// Returns whether the oldest batch has passed its delivery timeout.
     pub(super) fn is_overdue(&self, now: Instant) -> bool {
         let oldest = self.batches.front();
         oldest.is_some_and(|batch| batch.deadline <= now)
     }
 
-    /// Fails all batches under way. What follows goes under the next epoch.
-    pub(super) fn give_up(&mut self, error: &Error) {
+    /// Fails all incomplete batches. Later batches use the next epoch.
+    pub(super) fn give_up/*>fail_all*/(&mut self, error: &Error) {
         for batch in self.batches.drain(..).filter(|batch| !batch.settled) {
             self.settled
                 .add(batch.id, batch.records, &batch.settles, Err(error.clone()));
@@ -426,14 +457,15 @@ impl Lane {
         self.standing = Standing::Flowing;
     }
 
-    /// What follows goes under new numbers, and so do the batches from this place on.
-    fn forsake_from(&mut self, at: usize) {
+    /// Bumps the epoch, restarts the sequence at 0, and marks the batches from `index` on for new
+    /// sequences. Does nothing in a transaction.
+    fn forsake_from/*>restart_sequences*/(&mut self, index: usize) {
         if self.is_transactional() {
             return;
         }
-        self.gap_behind = self.gap_behind.filter(|_| at > 0);
-        let behind = self.batches.iter_mut().skip(at);
-        behind.for_each(|batch| batch.renumber = true);
+        self.gap_behind = self.gap_behind.filter(|_| index > 0);
+        let later = self.batches.iter_mut().skip(index);
+        later.for_each(|batch| batch.renumber = true);
         self.era += 1;
         self.sequence = 0;
         self.established = false;

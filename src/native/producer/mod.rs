@@ -1,26 +1,27 @@
-//! Writing records: a handle that batches, and a task that sends.
+//! Producers: a handle that batches records, and a driver task that sends them.
 //!
-//! The handle puts each record into the open batch of its partition. The task takes batches, numbers
-//! and sends them, and settles their acknowledgements; it alone owns what is under way, so nothing
-//! of that is locked. All topics of a producer share its buffer, its id, its connections and its requests.
+//! The handle appends each record to its partition's last batch in the accumulator. The driver
+//! takes batches, gives them sequence numbers, sends them, and resolves their acknowledgements. It
+//! alone owns the batches in flight, so they need no lock. All topics of a producer share its
+//! buffer, its id, its connections and its requests.
 
 mod ack;
-mod answers;
+mod answers/*>response*/;
 mod builder;
 mod destination;
 mod driver;
 mod handle;
-mod lane;
-mod open;
+mod lane/*>in_flight*/;
+mod open/*>accumulator*/;
 mod partitioner;
 mod record;
 mod request;
-mod roads;
-mod tended;
+mod roads/*>connections*/;
+mod tended/*>partition_sender*/;
 mod transactions;
 
 #[cfg(test)]
-mod lane_test;
+mod lane_test/*>in_flight_test*/;
 #[cfg(test)]
 mod producer_test;
 

@@ -1,4 +1,4 @@
-//! Batches that fill, and those that wait to be sent.
+//! The accumulator: batches that are filling, or that wait to be sent.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,72 +15,82 @@ use super::record::Record;
 use crate::error::closed;
 use crate::{Error, Kind};
 
-/// A producer keeps the routes and sequences of each topic that it has written to.
+/// The maximum number of topics in a producer's life. It keeps the routes and sequences of each
+/// one.
 const TOPICS_MAX: usize = 10_000;
 
-/// A producer counts its topics in the order of their first use.
+/// A topic's index within one producer, in order of first use.
 pub(super) type TopicIndex = usize;
 
 /// A partition of one of a producer's topics.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Place {
+pub(super) struct Place/*>ProducerPartition*/ {
     pub topic: TopicIndex,
     pub partition: PartitionIndex,
 }
 
-/// A batch of one partition before it has its number.
-pub(super) struct OpenBatch {
+/// A batch that was not sent yet, and has no sequence number.
+pub(super) struct OpenBatch/*>UnsentBatch*/ {
+    /// A number that is unique within the producer, and higher for later batches.
     pub id: u64,
     pub builder: BatchBuilder,
-    pub settles: Settles,
-    pub room: OwnedSemaphorePermit,
-    /// When its first record came.
-    pub since: Instant,
-    /// It is never sent under another id or epoch, so it cannot enter a later transaction.
+    pub settles/*>completion*/: Settles,
+    /// The buffer space of the batch's records.
+    pub room/*>buffer_permit*/: OwnedSemaphorePermit,
+    /// The time at which the first record was added.
+    pub since/*>created_at*/: Instant,
+    /// The id and epoch of the batch's transaction. The batch is never sent with others, so it
+    /// can't enter a later transaction.
     pub transaction: Option<Identity>,
 }
 
-/// The unsettled batches of a transaction that has failed.
-pub(super) struct Remains {
+/// The incomplete batches of a transaction that has failed, with its error.
+pub(super) struct Remains/*>FailedTransaction*/ {
     pub error: Error,
-    /// Their lanes may have batches under way.
-    pub places: Vec<Place>,
+    /// The partitions that may have batches in flight.
+    pub places/*>partitions*/: Vec<Place>,
     pub unsent: Vec<OpenBatch>,
 }
 
+/// The unsent batches of one partition.
 #[derive(Default)]
-struct Queue {
-    /// Full ones, in order; the last may be filled further.
+struct Queue/*>PartitionQueue*/ {
+    /// The batches in order. All but the last are full.
     batches: VecDeque<OpenBatch>,
-    /// The driver knows that there is something.
-    told: bool,
+    /// Whether the driver will check this queue without another wake-up.
+    told/*>is_driver_notified*/: bool,
 }
 
-struct Queues {
-    /// Of the topic; there may be more queues, if it was made anew with fewer.
-    partitions: i32,
+/// The unsent batches of one topic, by partition.
+struct Queues/*>TopicQueues*/ {
+    /// The topic's current number of partitions. There may be more queues, if it was created again
+    /// with fewer.
+    partitions/*>partition_count*/: i32,
     queues: Vec<Queue>,
+    /// The sticky partitioner's state, for records without a key.
     sticky: Sticky,
 }
 
-/// What handles and the driver share under one lock.
-pub(super) struct Open {
+/// Collects a producer's records into batches per partition, until the driver takes them. The
+/// handles and the driver share it under one lock.
+pub(super) struct Open/*>RecordAccumulator*/ {
     topics: Vec<Queues>,
-    names: BTreeMap<String, TopicIndex>,
-    /// Topics that the driver doesn't know yet, in order.
-    added: Vec<Destination>,
-    /// Partitions that have something since the driver last looked.
-    fresh: Vec<Place>,
-    /// The batches that are not settled. Numbers ascend.
-    unsettled: BTreeMap<u64, Place>,
-    next_id: u64,
+    names/*>topic_indexes*/: BTreeMap<String, TopicIndex>,
+    /// The topics that the driver has not taken yet, in index order.
+    added/*>new_topics*/: Vec<Destination>,
+    /// The partitions that have got records since the driver last checked.
+    fresh/*>newly_ready*/: Vec<Place>,
+    /// The partition of each batch that has no result yet, sent or not, by batch id.
+    unsettled/*>incomplete*/: BTreeMap<u64, Place>,
+    next_id/*>last_batch_id*/: u64,
     codec: Codec,
     batch_bytes_max: usize,
-    /// The last transaction that has begun.
+    /// The id and epoch of the latest transaction.
     transaction: Option<Identity>,
-    /// Why that transaction cannot commit. No record is taken or sent until the next one.
-    failure: Option<Error>,
-    /// The driver has ended.
+    /// The reason why the latest transaction can't commit. No record is accepted or sent until the
+    /// next one begins.
+    failure/*>transaction_error*/: Option<Error>,
+    /// Whether the driver has stopped.
     is_closed: bool,
 }
 
@@ -105,12 +115,12 @@ impl Open {
         self.names.get(topic).copied()
     }
 
-    /// Adds a topic, unless another caller has done so meanwhile.
-    pub(super) fn add(&mut self, destination: Destination) -> Result<TopicIndex, Error> {
+    /// Adds a topic, unless another caller has done so meanwhile, and returns its index.
+    pub(super) fn add/*>add_topic*/(&mut self, destination: Destination) -> Result<TopicIndex, Error> {
         let topic = &destination.topic;
         let index = self.topics.len();
-        if let Some(known) = self.index_of(&topic.name) {
-            return Ok(known);
+        if let Some(existing) = self.index_of(&topic.name) {
+            return Ok(existing);
         }
         if index >= TOPICS_MAX {
             let context =
@@ -123,8 +133,9 @@ impl Open {
         Ok(index)
     }
 
-    /// A known topic, or the next one, has so many partitions now.
-    pub(super) fn grow(&mut self, topic: TopicIndex, partitions: usize) {
+    /// Sets a topic's number of partitions, and creates missing queues. `topic` is an existing
+    /// index, or the next one.
+    pub(super) fn grow/*>set_partition_count*/(&mut self, topic: TopicIndex, partitions: usize) {
         if topic == self.topics.len() {
             self.topics.push(Queues {
                 partitions: 0,
@@ -139,12 +150,12 @@ impl Open {
         }
     }
 
-    pub(super) fn partitions(&self, topic: TopicIndex) -> i32 {
+    pub(super) fn partitions/*>partition_count*/(&self, topic: TopicIndex) -> i32 {
         self.topics[topic].partitions
     }
 
-    /// Where a record of `bytes` goes.
-    pub(super) fn choose(
+    /// Returns the partition for a record of `bytes`, or `Invalid` if the chosen one doesn't exist.
+    pub(super) fn choose/*>choose_partition*/(
         &mut self,
         topic: TopicIndex,
         choice: Choice<'_>,
@@ -160,43 +171,45 @@ impl Open {
         Ok(Place { topic, partition })
     }
 
-    /// Adds a record. Whether the driver must be told, too.
-    pub(super) fn push(
+    /// Appends a record to its partition's last batch, or to a new one if that is full. Returns the
+    /// record's acknowledgement, and whether the driver must be woken.
+    pub(super) fn push/*>append*/(
         &mut self,
-        place: Place,
+        key: Place,
         record: &Record,
         bytes: usize,
         now: TimestampMs,
-        room: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Result<(Ack, bool), Error> {
-        // The driver may have ended since the caller got its room.
+        // The driver may have stopped since the caller got its permit.
         if self.is_closed {
             return Err(closed());
         }
         self.check()?;
         // Without batches the driver doesn't tick, even if this partition still waits for a connection.
         let was_idle = self.is_empty();
-        let queue = queue(&mut self.topics, place);
-        let full = |batch: &OpenBatch| {
+        let queue = queue(&mut self.topics, key);
+        let is_full = |batch: &OpenBatch| {
             batch.builder.uncompressed_bytes().saturating_add(bytes) > self.batch_bytes_max
         };
-        if queue.batches.back().is_none_or(full) {
-            let settlement = Settlement::new(place.partition);
+        if queue.batches.back().is_none_or(is_full) {
+            let completion = Settlement::new(key.partition);
             self.next_id += 1;
-            self.unsettled.insert(self.next_id, place);
-            let empty = room.semaphore().clone().try_acquire_many_owned(0);
+            self.unsettled.insert(self.next_id, key);
+            // The batch starts with an empty permit, into which each record's permit is merged.
+            let empty = permit.semaphore().clone().try_acquire_many_owned(0);
             let empty = empty.map_err(|_| closed())?;
             queue.batches.push_back(OpenBatch {
                 id: self.next_id,
                 builder: BatchBuilder::new(self.codec),
-                settles: Settles(settlement),
+                settles: Settles(completion),
                 room: empty,
                 since: Instant::now(),
                 transaction: self.transaction,
             });
         }
-        let batch = queue.batches.back_mut().expect("there is one");
-        let at = batch.builder.count().unsigned_abs();
+        let batch = queue.batches.back_mut().expect("the queue has a batch with free space");
+        let record_index = batch.builder.count().unsigned_abs();
         let timestamp = record.timestamp.unwrap_or(now);
         let pushed = batch.builder.push(
             timestamp,
@@ -211,35 +224,36 @@ impl Open {
             }
             return Err(error.into());
         }
-        batch.room.merge(room);
-        let ack = batch.settles.0.ack(at);
-        let tell = !queue.told || was_idle;
-        if tell {
+        batch.room.merge(permit);
+        let ack = batch.settles.0.ack(record_index);
+        let must_wake = !queue.told || was_idle;
+        if must_wake {
             queue.told = true;
-            self.fresh.push(place);
+            self.fresh.push(key);
         }
-        Ok((ack, tell))
+        Ok((ack, must_wake))
     }
 
-    /// The partitions and the topics that the driver was not told of yet.
-    pub(super) fn take_fresh(&mut self, into: &mut Vec<Place>) -> Vec<Destination> {
-        into.append(&mut self.fresh);
+    /// Moves the partitions with new records into `ready`, and returns the newly added topics.
+    pub(super) fn take_fresh/*>take_new_work*/(&mut self, ready: &mut Vec<Place>) -> Vec<Destination> {
+        ready.append(&mut self.fresh);
         std::mem::take(&mut self.added)
     }
 
-    /// The next batch of a partition; without one, the driver will be told of the next.
-    pub(super) fn take(&mut self, place: Place) -> Option<OpenBatch> {
-        let queue = queue(&mut self.topics, place);
+    /// Takes a partition's oldest unsent batch, unless the transaction has failed. After `None`,
+    /// the next record wakes the driver.
+    pub(super) fn take/*>take_batch*/(&mut self, key: Place) -> Option<OpenBatch> {
+        let queue = queue(&mut self.topics, key);
         let batch = queue.batches.pop_front_if(|_| self.failure.is_none());
         queue.told = batch.is_some();
         batch
     }
 
-    /// The batches of a partition that have waited since before `since`.
-    pub(super) fn take_older(&mut self, place: Place, since: Instant) -> Vec<OpenBatch> {
-        let queue = queue(&mut self.topics, place);
+    /// Takes a partition's unsent batches that were created before `cutoff`.
+    pub(super) fn take_older/*>take_created_before*/(&mut self, key: Place, cutoff: Instant) -> Vec<OpenBatch> {
+        let queue = queue(&mut self.topics, key);
         let mut older = Vec::new();
-        while let Some(batch) = queue.batches.pop_front_if(|batch| batch.since < since) {
+        while let Some(batch) = queue.batches.pop_front_if(|batch| batch.since < cutoff) {
             older.push(batch);
         }
         // The driver may go to sleep now, so the next record must wake it.
@@ -247,78 +261,80 @@ impl Open {
         older
     }
 
-    /// The partitions that have unsettled batches.
-    pub(super) fn busy(&self) -> Vec<Place> {
-        let mut places: Vec<Place> = self.unsettled.values().copied().collect();
-        places.sort_unstable();
-        places.dedup();
-        places
+    /// Returns the partitions that have batches without a result, sorted.
+    pub(super) fn busy/*>incomplete_partitions*/(&self) -> Vec<Place> {
+        let mut keys: Vec<Place> = self.unsettled.values().copied().collect();
+        keys.sort_unstable();
+        keys.dedup();
+        keys
     }
 
-    /// A failure is noted in the same step, so a commit that has flushed cannot miss it.
-    pub(super) fn settled(&mut self, settled: &Settled) {
-        for id in &settled.ids {
+    /// Forgets completed batches, and fails the transaction if one has failed. Both happen under
+    /// one lock, so a commit that has flushed can't miss the failure.
+    pub(super) fn settled/*>mark_completed*/(&mut self, completed: &Settled) {
+        for id in &completed.ids {
             self.unsettled.remove(id);
         }
-        if let Some(error) = &settled.error {
+        if let Some(error) = &completed.error {
             self.fail(error);
         }
     }
 
-    /// The next records belong to this transaction.
-    pub(super) fn begin(&mut self, identity: Identity) {
-        assert!(self.is_empty(), "the last transaction is settled");
+    /// Makes all further records part of the transaction with this id and epoch.
+    pub(super) fn begin/*>begin_transaction*/(&mut self, identity: Identity) {
+        assert!(self.is_empty(), "the previous transaction's batches are complete");
         self.transaction = Some(identity);
         self.failure = None;
     }
 
-    /// The transaction, if there is one, cannot commit. The first reason counts.
-    pub(super) fn fail(&mut self, error: &Error) {
+    /// Marks the transaction, if there is one, as unable to commit. The first error is kept.
+    pub(super) fn fail/*>fail_transaction*/(&mut self, error: &Error) {
         if self.transaction.is_some() && self.failure.is_none() {
             self.failure = Some(error.clone());
         }
     }
 
-    /// # Errors
-    /// Why the transaction cannot commit.
-    pub(super) fn check(&self) -> Result<(), Error> {
+    /// Returns the error that prevents the transaction from committing, if there is one.
+    pub(super) fn check/*>check_transaction*/(&self) -> Result<(), Error> {
         match &self.failure {
             Some(error) => Err(error.clone()),
             None => Ok(()),
         }
     }
 
-    /// All in one step: once the last of them is settled, the queues belong to the next transaction.
-    pub(super) fn take_remains(&mut self) -> Option<Remains> {
+    /// Takes all unsent batches if the transaction has failed. They are taken in one step, because
+    /// the queues belong to the next transaction once the last batch is complete.
+    pub(super) fn take_remains/*>take_failed_transaction*/(&mut self) -> Option<Remains> {
         let error = self.failure.clone()?;
-        let places = self.busy();
+        let keys = self.busy();
         let mut unsent = Vec::new();
-        for place in &places {
-            unsent.extend(std::mem::take(queue(&mut self.topics, *place)).batches);
+        for key in &keys {
+            unsent.extend(std::mem::take(queue(&mut self.topics, *key)).batches);
         }
         Some(Remains {
             error,
-            places,
+            places: keys,
             unsent,
         })
     }
 
-    /// The number of the last batch that was begun.
-    pub(super) fn last_id(&self) -> u64 {
+    /// Returns the id of the newest batch.
+    pub(super) fn last_id/*>last_batch_id*/(&self) -> u64 {
         self.next_id
     }
 
-    /// Whether all batches up to this one are settled.
-    pub(super) fn is_settled_up_to(&self, id: u64) -> bool {
+    /// Returns whether all batches up to and including `id` have a result.
+    pub(super) fn is_settled_up_to/*>is_complete_through*/(&self, id: u64) -> bool {
         self.unsettled.keys().next().is_none_or(|first| *first > id)
     }
 
+    /// Returns whether every batch has a result.
     pub(super) fn is_empty(&self) -> bool {
         self.unsettled.is_empty()
     }
 
-    /// Gives up all that was not sent.
-    pub(super) fn clear(&mut self) {
+    /// Fails all unsent batches with `Closed`, and rejects further records.
+    pub(super) fn clear/*>close*/(&mut self) {
         if !self.is_empty() {
             self.fail(&closed());
         }
@@ -330,8 +346,8 @@ impl Open {
     }
 }
 
-fn queue(topics: &mut [Queues], place: Place) -> &mut Queue {
-    &mut topics[place.topic].queues[place.partition.0.unsigned_abs() as usize]
+fn queue/*>queue_mut*/(topics: &mut [Queues], key: Place) -> &mut Queue {
+    &mut topics[key.topic].queues[key.partition.0.unsigned_abs() as usize]
 }
 
 #[cfg(test)]
@@ -345,14 +361,14 @@ mod tests {
 
     #[test]
     fn a_record_wakes_an_idle_driver_that_has_not_seen_the_queue_empty() {
-        let mut open = one_partition();
-        let room = Arc::new(Semaphore::new(9));
+        let mut accumulator = one_partition();
+        let space = Arc::new(Semaphore::new(9));
         for _ in 0..2 {
-            let room = Arc::clone(&room).try_acquire_owned().unwrap();
-            let pushed = open.push(PLACE, &Record::new("v"), 1, TimestampMs(0), room);
+            let space = Arc::clone(&space).try_acquire_owned().unwrap();
+            let pushed = accumulator.push(PLACE, &Record::new("v"), 1, TimestampMs(0), space);
             assert!(pushed.unwrap().1);
-            let ids = vec![open.take(PLACE).unwrap().id];
-            open.settled(&Settled {
+            let ids = vec![accumulator.take(PLACE).unwrap().id];
+            accumulator.settled(&Settled {
                 ids,
                 ..Settled::default()
             });
@@ -361,24 +377,24 @@ mod tests {
 
     #[test]
     fn a_record_after_one_that_has_expired_wakes_the_driver() {
-        let mut open = one_partition();
-        let room = Arc::new(Semaphore::new(9));
+        let mut accumulator = one_partition();
+        let space = Arc::new(Semaphore::new(9));
         for _ in 0..2 {
-            let room = Arc::clone(&room).try_acquire_owned().unwrap();
-            let pushed = open.push(PLACE, &Record::new("v"), 1, TimestampMs(0), room);
+            let space = Arc::clone(&space).try_acquire_owned().unwrap();
+            let pushed = accumulator.push(PLACE, &Record::new("v"), 1, TimestampMs(0), space);
             assert!(pushed.unwrap().1);
             let later = Instant::now() + std::time::Duration::from_secs(1);
-            assert_eq!(open.take_older(PLACE, later).len(), 1);
+            assert_eq!(accumulator.take_older(PLACE, later).len(), 1);
         }
     }
 
     #[test]
     fn what_comes_after_the_end_is_refused() {
-        let mut open = one_partition();
-        let room = Arc::new(Semaphore::new(100));
-        let room = room.try_acquire_many_owned(100).unwrap();
-        open.clear();
-        let pushed = open.push(PLACE, &Record::new("late"), 4, TimestampMs(0), room);
+        let mut accumulator = one_partition();
+        let space = Arc::new(Semaphore::new(100));
+        let space = space.try_acquire_many_owned(100).unwrap();
+        accumulator.clear();
+        let pushed = accumulator.push(PLACE, &Record::new("late"), 4, TimestampMs(0), space);
         assert_eq!(pushed.err().map(|error| error.kind), Some(Kind::Closed));
     }
 }

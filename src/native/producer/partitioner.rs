@@ -1,4 +1,4 @@
-//! Which partition a record goes to.
+//! Chooses the partition of a record.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -16,10 +16,12 @@ use super::record::Record;
 #[derive(Clone, Default)]
 pub struct Partitioner(Rule);
 
-type Custom = dyn Fn(&str, &Record, i32) -> PartitionIndex + Send + Sync;
+/// An application's function from topic name, record and partition count to a partition.
+type Custom/*>PartitionFn*/ = dyn Fn(&str, &Record, i32) -> PartitionIndex + Send + Sync;
 
+/// The algorithm behind a [`Partitioner`].
 #[derive(Clone, Default)]
-enum Rule {
+enum Rule/*>PartitionStrategy*/ {
     #[default]
     Java,
     Librdkafka,
@@ -30,29 +32,36 @@ enum Rule {
 impl UnwindSafe for Partitioner {}
 impl RefUnwindSafe for Partitioner {}
 
-/// What decides a record's partition. No code of the application is left to run, so a lock may be held from here on.
+/// A partitioner's decision, before the partition count is applied. Resolving it runs no
+/// application code, so it may happen under a lock.
 #[derive(Clone, Copy)]
-pub(super) enum Choice<'a> {
-    Given(PartitionIndex),
+pub(super) enum Choice/*>PartitionChoice*/<'a> {
+    /// The partition that the record or a custom partitioner has named.
+    Given/*>Explicit*/(PartitionIndex),
+    /// A key to hash as Kafka's Java client does.
     Murmur2(&'a [u8]),
+    /// The key's CRC-32, to be taken modulo the partition count.
     Hash(u32),
-    Any,
+    /// Any partition: the sticky partitioner chooses.
+    Any/*>Sticky*/,
 }
 
 impl Partitioner {
-    /// The default of Kafka's Java client, and of this one: by the key's murmur2 hash. Records without a key stay with
-    /// one random partition for a while, so that batches fill.
+    /// Partitions by the key's murmur2 hash, which is the default of Kafka's Java client and of
+    /// this one. Records without a key stay with one random partition for a while, so that batches
+    /// fill.
     pub fn java() -> Self {
         Self(Rule::Java)
     }
 
-    /// `consistent_random`, the default of librdkafka and so of rust-rdkafka and kcat: by the key's CRC-32. Records
-    /// without a key, or with an empty one, stay with one random partition for a while.
+    /// Partitions by the key's CRC-32. This is `consistent_random`, the default of librdkafka and
+    /// so of rust-rdkafka and kcat. Records without a key, or with an empty one, stay with one
+    /// random partition for a while.
     pub fn librdkafka() -> Self {
         Self(Rule::Librdkafka)
     }
 
-    /// Your own. `choose` gets the topic's name, the record, and the topic's number of partitions. It runs in the call
+    /// Partitions by your own function. `choose` gets the topic's name, the record, and the topic's number of partitions. It runs in the call
     /// that sends the record, under no lock. That call fails with `Invalid` if the topic has no such partition.
     ///
     /// ```
@@ -70,15 +79,17 @@ impl Partitioner {
         Self(Rule::Custom(Arc::new(choose)))
     }
 
+    /// Decides how a record's partition is determined, and runs the custom function if there is
+    /// one.
     pub(super) fn choose<'a>(
         &self,
         topic: &str,
         record: &'a Record,
-        count: impl FnOnce() -> i32,
+        partition_count: impl FnOnce() -> i32,
     ) -> Choice<'a> {
         match (record.partition, &self.0, record.key.as_deref()) {
-            (Some(given), ..) => Choice::Given(given),
-            (None, Rule::Custom(choose), _) => Choice::Given(choose(topic, record, count())),
+            (Some(partition), ..) => Choice::Given(partition),
+            (None, Rule::Custom(choose), _) => Choice::Given(choose(topic, record, partition_count())),
             (None, _, None) | (None, Rule::Librdkafka, Some([])) => Choice::Any,
             (None, Rule::Java, Some(key)) => Choice::Murmur2(key),
             (None, Rule::Librdkafka, Some(key)) => Choice::Hash(crc32(key)),
@@ -97,13 +108,14 @@ impl fmt::Debug for Partitioner {
 }
 
 impl Choice<'_> {
-    /// For a record of `bytes`. `count` is positive. A given partition may be out of range.
-    pub(super) fn among(self, count: i32, sticky: &mut Sticky, bytes: usize) -> PartitionIndex {
+    /// Returns the partition for a record of `bytes`. `partition_count` must be positive. An
+    /// explicit partition may be out of range.
+    pub(super) fn among/*>resolve*/(self, partition_count: i32, sticky: &mut Sticky, bytes: usize) -> PartitionIndex {
         match self {
-            Self::Given(given) => given,
-            Self::Murmur2(key) => key_partition(key, count),
-            Self::Hash(hash) => PartitionIndex((hash % count.unsigned_abs()).cast_signed()),
-            Self::Any => sticky.next(bytes, count),
+            Self::Given(partition) => partition,
+            Self::Murmur2(key) => key_partition(key, partition_count),
+            Self::Hash(hash) => PartitionIndex((hash % partition_count.unsigned_abs()).cast_signed()),
+            Self::Any => sticky.next(bytes, partition_count),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The producer against a broker that fails as it is told to.
+//! Tests the producer against a fake broker with injected faults.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::{Ack, Partitioner, Producer, Record};
 use crate::testing::{FORBIDDEN, Fake, Fate, TOPIC, lock, ranges, soon};
 use crate::{Builder, Kind};
 
-/// The values of a partition, in order.
+/// Returns the record values of a partition, in order.
 fn values(fake: &Fake, partition: i32) -> Vec<String> {
     let mut values = Vec::new();
     for batch in fake.batches(partition) {
@@ -55,7 +55,7 @@ async fn a_record_goes_at_once_and_its_offset_comes_back() {
     assert_eq!(unknown.code(), Some(3));
 }
 
-/// What is sent while a batch is under way makes the next batch; the flush waits for all.
+/// Records that are sent while a batch is in flight form the next batch. The flush waits for all.
 #[tokio::test]
 async fn batches_fill_while_others_are_under_way() {
     let fake = Fake::start(1, 1).await;
@@ -65,7 +65,7 @@ async fn batches_fill_while_others_are_under_way() {
     let first = send(&producer, 0).await;
     fake.until(|state| state.produces.len() == 1).await;
     for n in 1..500 {
-        // Nobody waits for these: they are written all the same.
+        // These are written although their acknowledgements are dropped.
         drop(send(&producer, n).await);
     }
     fake.change(|state| state.held = false);
@@ -78,7 +78,7 @@ async fn batches_fill_while_others_are_under_way() {
     assert_eq!(header.attributes.codec(), Ok(Codec::Lz4));
 }
 
-/// Whatever fails, every record that was acknowledged stands where it says, once, in order.
+/// Whatever fails, every acknowledged record is at its reported offset, once, and in order.
 #[tokio::test]
 async fn retries_write_nothing_twice_and_keep_the_order() {
     for seed in 0..30 {
@@ -87,14 +87,14 @@ async fn retries_write_nothing_twice_and_keep_the_order() {
         let producer = fake.client().await.producer(TOPIC);
         let producer = producer.batch_bytes(300).build().await.unwrap();
         for _ in 0..40 {
-            let fate = match random.below(6) {
+            let fault = match random.below(6) {
                 0 => Fate::Lost,
                 1 => Fate::Unanswered,
                 2 => Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS),
                 3 => Fate::Refused(ErrorCode::KAFKA_STORAGE_ERROR),
                 _ => Fate::Sound,
             };
-            fake.change(|state| state.fates.push_back(fate));
+            fake.change(|state| state.fates.push_back(fault));
         }
         let mut acks = Vec::new();
         for n in 0..300 {
@@ -126,14 +126,14 @@ async fn refusals_among_retries_write_nothing_twice() {
         let producer = fake.client().await.producer(TOPIC);
         let producer = producer.batch_bytes(200).build().await.unwrap();
         for _ in 0..60 {
-            let fate = match random.below(8) {
+            let fault = match random.below(8) {
                 0 => Fate::Lost,
                 1 => Fate::Unanswered,
                 2 => Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS),
                 3 => Fate::Refused(ErrorCode::INVALID_RECORD),
                 _ => Fate::Sound,
             };
-            fake.change(|state| state.fates.push_back(fate));
+            fake.change(|state| state.fates.push_back(fault));
         }
         let mut acks = Vec::new();
         for n in 0..200 {
@@ -145,7 +145,7 @@ async fn refusals_among_retries_write_nothing_twice() {
         let mut acknowledged = Vec::new();
         for (n, ack) in acks.into_iter().enumerate() {
             match soon(ack).await {
-                Ok(placed) => acknowledged.push((placed.offset.0, n)),
+                Ok(record) => acknowledged.push((record.offset.0, n)),
                 Err(error) => assert_eq!(error.code(), Some(87), "seed {seed}: {error}"),
             }
         }
@@ -156,14 +156,13 @@ async fn refusals_among_retries_write_nothing_twice() {
             "seed {seed}: {written:?}"
         );
         for (offset, n) in acknowledged {
-            let at = usize::try_from(offset).unwrap();
-            assert_eq!(written[at], n, "seed {seed}");
+            let index = usize::try_from(offset).unwrap();
+            assert_eq!(written[index], n, "seed {seed}");
         }
     }
 }
 
-/// Added partitions get their share, though nothing was sent for a while; and so does a topic that
-/// was deleted and made anew.
+/// An idle producer learns of added partitions, and of a topic that was deleted and created again.
 #[tokio::test]
 async fn what_is_known_of_the_topic_does_not_grow_old() {
     let fake = Fake::start(1, 1).await;
@@ -233,7 +232,7 @@ async fn what_was_handed_over_is_sent_when_the_producer_is_dropped() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
-async fn time_that_is_up_is_an_error_that_says_why() {
+async fn time_that_is_up_is_an_error_that_says_why/*>a_delivery_timeout_reports_its_cause*/() {
     let fake = Fake::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC);
     let time = Duration::from_millis(100);
@@ -254,7 +253,7 @@ async fn time_that_is_up_is_an_error_that_says_why() {
 }
 
 #[tokio::test]
-async fn one_refused_record_is_told_and_others_go_on() {
+async fn one_refused_record_is_told_and_others_go_on/*>one_refused_record_fails_and_others_go_on*/() {
     let fake = Fake::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
     soon(send(&producer, 0).await).await.unwrap();
@@ -273,7 +272,7 @@ async fn one_refused_record_is_told_and_others_go_on() {
 #[tokio::test]
 async fn the_lower_of_both_versions_is_spoken() {
     let produce = Api::Produce.number();
-    for (broker, client, spoken) in [
+    for (broker, client, negotiated) in [
         (1, 2, 1),
         (2, 1, 1),
         (2, 2, 2),
@@ -294,7 +293,7 @@ async fn the_lower_of_both_versions_is_spoken() {
         let client = builder.connect().await.unwrap();
         let producer = client.producer(TOPIC).build().await.unwrap();
         soon(send(&producer, 0).await).await.unwrap();
-        fake.until(|state| state.produces == [(spoken, 1)]).await;
+        fake.until(|state| state.produces == [(negotiated, 1)]).await;
     }
     let fake = Fake::start(1, 1).await;
     fake.change(|state| state.ranges.retain(|range| range.api != produce));
@@ -328,11 +327,11 @@ async fn topics_share_a_request_and_a_forbidden_one_fails_alone() {
 async fn a_custom_partitioner_runs_under_no_lock_and_is_checked() {
     let fake = Fake::start(1, 3).await;
     let slot = Arc::new(OnceLock::<Producer>::new());
-    let own = Arc::clone(&slot);
+    let captured = Arc::clone(&slot);
     let by_value = Partitioner::custom(move |topic, record, count| {
         assert_eq!((topic, count), (TOPIC, 3));
         let note = Record::new("asked").partition(PartitionIndex(0));
-        own.get().unwrap().try_send(&note).unwrap();
+        captured.get().unwrap().try_send(&note).unwrap();
         let value = std::str::from_utf8(record.value.as_deref().unwrap());
         PartitionIndex(value.unwrap().parse().unwrap())
     });

@@ -4,19 +4,21 @@ use bytes::Bytes;
 use corelog_base::{PartitionIndex, TimestampMs};
 use corelog_record::{Header, record_bytes_max};
 
-/// What [`crate::Producer::send`] takes.
+/// A record to write with [`crate::Producer::send`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Record {
     pub value: Option<Bytes>,
     pub key: Option<Bytes>,
+    /// The name and value of each header, in order.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
-    /// None: the producer's [`crate::Partitioner`] chooses.
+    /// The partition to write to. If `None`, the producer's [`crate::Partitioner`] chooses.
     pub partition: Option<PartitionIndex>,
-    /// None: now.
+    /// The record's timestamp. If `None`, the time of sending is used.
     pub timestamp: Option<TimestampMs>,
 }
 
 impl Record {
+    /// Creates a record with this value and no key.
     pub fn new(value: impl Into<Bytes>) -> Self {
         Self {
             value: Some(value.into()),
@@ -24,7 +26,8 @@ impl Record {
         }
     }
 
-    /// A key without a value: compaction deletes what had this key.
+    /// Creates a record with a key and no value. Compaction then deletes earlier records with this
+    /// key.
     pub fn tombstone(key: impl Into<Bytes>) -> Self {
         Self {
             key: Some(key.into()),
@@ -37,11 +40,13 @@ impl Record {
         self
     }
 
+    /// Adds a header.
     pub fn header(mut self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         self.headers.push((name.into(), Some(value.into())));
         self
     }
 
+    /// Sets the partition, which bypasses the partitioner.
     pub fn partition(mut self, partition: PartitionIndex) -> Self {
         self.partition = Some(partition);
         self
@@ -52,17 +57,18 @@ impl Record {
         self
     }
 
+    /// Borrows the headers in the form that the batch builder takes.
     pub(super) fn wire_headers(&self) -> Vec<Header<'_>> {
-        let each = self.headers.iter();
-        each.map(|(key, value)| Header {
+        let headers = self.headers.iter();
+        headers.map(|(key, value)| Header {
             key,
             value: value.as_deref(),
         })
         .collect()
     }
 
-    /// What the record takes in a batch at most.
-    pub(super) fn bytes(&self) -> usize {
+    /// Returns an upper bound of the record's size in an uncompressed batch.
+    pub(super) fn bytes/*>encoded_bytes_max*/(&self) -> usize {
         record_bytes_max(
             self.key.as_deref(),
             self.value.as_deref(),

@@ -1,4 +1,4 @@
-//! Produce requests.
+//! Builds Produce requests.
 
 use bytes::Bytes;
 use corelog_base::TopicId;
@@ -9,19 +9,22 @@ use super::open::Place;
 use crate::Error;
 use crate::connection::Connection;
 
-/// The descriptions of so many parts, and their answers, fit a frame.
+/// The maximum number of batches per request, so that their descriptions and their results each fit
+/// a frame.
 const PARTS_MAX: usize = 10_000;
 
-/// One request: a batch of each of some partitions of one core.
+/// The batches of one Produce request to one core, at most one per partition.
 #[derive(Default)]
-pub(super) struct Parts {
-    pub places: Vec<Place>,
+pub(super) struct Parts/*>ProduceRequestBuilder*/ {
+    /// The partition of each batch, in the same order.
+    pub places/*>partitions*/: Vec<Place>,
     batches: Vec<Bytes>,
-    bytes: usize,
+    bytes/*>payload_bytes*/: usize,
 }
 
-/// The version that this producer speaks to a leader. Version 3 is for transactions only.
-pub(super) fn version(leader: &Connection, options: &Options) -> Result<u16, Error> {
+/// Returns the version of Produce to use on a connection. Version 3 is only for transactions, which
+/// require it.
+pub(super) fn version/*>produce_version*/(leader: &Connection, options: &Options) -> Result<u16, Error> {
     match (
         leader.hello().version(Api::Produce)?,
         &options.transactional_id,
@@ -33,13 +36,14 @@ pub(super) fn version(leader: &Connection, options: &Options) -> Result<u16, Err
 }
 
 impl Parts {
-    pub(super) fn add(&mut self, place: Place, batch: Bytes) {
-        self.places.push(place);
+    pub(super) fn add(&mut self, key: Place, batch: Bytes) {
+        self.places.push(key);
         self.bytes += batch.len();
         self.batches.push(batch);
     }
 
-    pub(super) fn has_room(&self, batch: &Bytes, bytes_max: usize) -> bool {
+    /// Returns whether `batch` can be added within the limits. The first batch always can.
+    pub(super) fn has_room/*>fits*/(&self, batch: &Bytes, bytes_max: usize) -> bool {
         self.is_empty() || (self.places.len() < PARTS_MAX && self.bytes + batch.len() <= bytes_max)
     }
 
@@ -47,23 +51,25 @@ impl Parts {
         self.batches.is_empty()
     }
 
+    /// Encodes the request as a frame, with the batches as its payload.
+    ///
     /// # Errors
-    /// `Length` if it does not fit a frame.
+    /// `Length` if the request does not fit a frame.
     pub(super) fn encode(
         self,
         correlation: u64,
         version: u16,
         options: &Options,
         timeout_ms: u32,
-        topic: impl Fn(Place) -> TopicId,
+        topic_id: impl Fn(Place) -> TopicId,
     ) -> Result<Vec<Bytes>, corelog_wire::Error> {
         let mut position = 0;
         let parts = self.places.iter().zip(&self.batches);
-        let parts = parts.map(|(place, batch)| {
+        let parts = parts.map(|(key, batch)| {
             let bytes = u32::try_from(batch.len()).unwrap_or(u32::MAX);
             let part = v1::ProducePart {
-                topic: topic(*place).0,
-                partition: place.partition.0,
+                topic: topic_id(*key).0,
+                partition: key.partition.0,
                 position,
                 bytes,
             };

@@ -1,4 +1,4 @@
-//! The producer's connections, one per core that leads, and the partitions that wait for them.
+//! A producer's connections, one per leading core, and the partitions that wait for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,24 +12,26 @@ use crate::connection::Connection;
 use crate::options::Options;
 use crate::topics::Leader;
 
+/// A producer's connection to one core, with the state of reconnecting.
 #[derive(Default)]
-struct Road {
+struct Road/*>LeaderConnection*/ {
     connection: Option<Connection>,
-    /// Which connection it is, of all that were made.
-    serial: u64,
-    opening: bool,
-    /// Partitions that have something to send to this core.
+    /// The id of the current connection, unique within the producer.
+    serial/*>connection_id*/: u64,
+    opening/*>is_connecting*/: bool,
+    /// The partitions that have batches for this core, and wait for the connection.
     waiting: BTreeSet<Place>,
-    /// After a failure: when to try again.
-    pauses: Option<(Pauses, Instant)>,
-    /// Why the last try to connect has failed.
-    trouble: Option<Error>,
+    /// The back-off after a failure, and the time of the next attempt.
+    pauses/*>backoff*/: Option<(Pauses, Instant)>,
+    /// The error of the last attempt to connect, if it failed.
+    trouble/*>last_error*/: Option<Error>,
 }
 
-pub(super) struct Roads {
+/// A producer's connections, one per core that leads one of its partitions.
+pub(super) struct Roads/*>LeaderConnections*/ {
     options: Options,
     by_leader: BTreeMap<Leader, Road>,
-    last_serial: u64,
+    last_serial/*>last_connection_id*/: u64,
 }
 
 impl Roads {
@@ -41,85 +43,90 @@ impl Roads {
         }
     }
 
-    pub(super) fn trouble(&self, leader: Leader) -> Option<&Error> {
+    /// Returns the error of the last attempt to connect to `leader`, if it failed.
+    pub(super) fn trouble/*>last_error*/(&self, leader: Leader) -> Option<&Error> {
         self.by_leader.get(&leader)?.trouble.as_ref()
     }
 
-    /// A core has just been named as a leader, so it may be tried at once.
-    pub(super) fn end_pause(&mut self, leader: Leader) {
-        if let Some(road) = self.by_leader.get_mut(&leader) {
-            road.pauses = None;
+    /// Allows an immediate attempt to connect, because the core has just been named as a leader.
+    pub(super) fn end_pause/*>reset_backoff*/(&mut self, leader: Leader) {
+        if let Some(entry) = self.by_leader.get_mut(&leader) {
+            entry.pauses = None;
         }
     }
 
+    /// Returns the connection to `leader`, if it is open.
     pub(super) fn connection(&self, leader: Leader) -> Option<&Connection> {
         let connection = self.by_leader.get(&leader)?.connection.as_ref();
         connection.filter(|connection| !connection.is_ended())
     }
 
-    /// The connection's number, and what a payload may have; none without a connection.
-    pub(super) fn open(&self, leader: Leader) -> Option<(u64, usize)> {
+    /// Returns the id and the payload limit in bytes of the connection to `leader`, if it is open.
+    pub(super) fn open/*>id_and_payload_limit*/(&self, leader: Leader) -> Option<(u64, usize)> {
         let hello = self.connection(leader)?.hello();
         let bytes_max = usize::try_from(hello.payload_bytes_max).unwrap_or(usize::MAX);
         Some((self.by_leader.get(&leader)?.serial, bytes_max))
     }
 
-    pub(super) fn wait(&mut self, leader: Leader, place: Place) {
+    /// Records that a partition waits for the connection to `leader`.
+    pub(super) fn wait/*>add_waiter*/(&mut self, leader: Leader, key: Place) {
         self.by_leader
             .entry(leader)
             .or_default()
             .waiting
-            .insert(place);
+            .insert(key);
     }
 
-    /// Whether a connection is to be made now; then the caller makes one.
-    pub(super) fn may_open(&mut self, leader: Leader, now: Instant) -> bool {
-        let road = self.by_leader.entry(leader).or_default();
-        let paused = road.pauses.as_ref().is_some_and(|(_, until)| *until > now);
-        if road.opening || paused {
+    /// Returns true, unless an attempt to connect is running or a back-off applies. The caller must
+    /// then connect.
+    pub(super) fn may_open/*>try_begin_connect*/(&mut self, leader: Leader, now: Instant) -> bool {
+        let entry = self.by_leader.entry(leader).or_default();
+        let paused = entry.pauses.as_ref().is_some_and(|(_, until)| *until > now);
+        if entry.opening || paused {
             return false;
         }
-        road.opening = true;
-        road.connection = None;
+        entry.opening = true;
+        entry.connection = None;
         true
     }
 
-    /// Cores that somebody waits for, and whose pause is over.
-    pub(super) fn wanted(&self, now: Instant) -> Vec<Leader> {
-        let all = self.by_leader.iter();
-        let wanted = all.filter(|(_, road)| {
-            let paused = road.pauses.as_ref().is_some_and(|(_, until)| *until > now);
-            !road.waiting.is_empty() && !road.opening && !paused
+    /// Returns the cores for which partitions wait, and to which the next attempt to connect is
+    /// due.
+    pub(super) fn wanted/*>due_for_connect*/(&self, now: Instant) -> Vec<Leader> {
+        let entries = self.by_leader.iter();
+        let due = entries.filter(|(_, entry)| {
+            let paused = entry.pauses.as_ref().is_some_and(|(_, until)| *until > now);
+            !entry.waiting.is_empty() && !entry.opening && !paused
         });
-        wanted.map(|(leader, _)| *leader).collect()
+        due.map(|(leader, _)| *leader).collect()
     }
 
-    /// What came of opening. Those who waited look again where their partition is: after a failure
-    /// it may be elsewhere.
-    pub(super) fn opened(
+    /// Records the result of an attempt to connect, and returns the partitions that waited. They
+    /// must check their routes again, because the leader may have changed.
+    pub(super) fn opened/*>finish_connect*/(
         &mut self,
         leader: Leader,
-        opened: Result<Connection, Error>,
+        result: Result<Connection, Error>,
         now: Instant,
     ) -> BTreeSet<Place> {
-        let road = self.by_leader.entry(leader).or_default();
-        road.opening = false;
-        match opened {
+        let entry = self.by_leader.entry(leader).or_default();
+        entry.opening = false;
+        match result {
             Ok(connection) => {
                 self.last_serial += 1;
-                road.serial = self.last_serial;
-                road.connection = Some(connection);
-                road.pauses = None;
-                road.trouble = None;
+                entry.serial = self.last_serial;
+                entry.connection = Some(connection);
+                entry.pauses = None;
+                entry.trouble = None;
             }
             Err(error) => {
-                let fresh = || pauses(&self.options);
-                let (mut drawn, _) = road.pauses.take().unwrap_or_else(|| (fresh(), now));
-                let until = now + drawn.draw();
-                road.pauses = Some((drawn, until));
-                road.trouble = Some(error);
+                let new_pauses = || pauses(&self.options);
+                let (mut backoff, _) = entry.pauses.take().unwrap_or_else(|| (new_pauses(), now));
+                let until = now + backoff.draw();
+                entry.pauses = Some((backoff, until));
+                entry.trouble = Some(error);
             }
         }
-        std::mem::take(&mut road.waiting)
+        std::mem::take(&mut entry.waiting)
     }
 }

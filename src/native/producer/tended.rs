@@ -1,4 +1,4 @@
-//! A lane with its pauses.
+//! The sending state of one partition: its batches in flight, and its back-off.
 
 use std::time::Duration;
 
@@ -11,27 +11,34 @@ use crate::backoff::pauses;
 use crate::options::{Options, UNKNOWN_TOPIC_TRIES};
 use crate::{Error, Kind};
 
-/// The coordinator has waited for the last transaction's markers itself, so the client need not wait long.
+/// The pause after `CONCURRENT_TRANSACTIONS`. It is short, because the coordinator has already
+/// waited for the previous transaction's markers.
 const MARKERS_PAUSE: Duration = Duration::from_millis(5);
 
-pub(super) struct Tended {
-    pub lane: Lane,
-    /// It had something to send, and no room or no connection for it.
-    pub waits: bool,
-    /// The connection that it sends by.
-    road: u64,
+/// The driver's state for one partition: its batches in flight, their connection, and the back-off
+/// between retries.
+pub(super) struct Tended/*>PartitionSender*/ {
+    pub lane/*>in_flight*/: Lane,
+    /// Whether the partition was ready to send, but was stopped by the in-flight limit or by its
+    /// connection.
+    pub waits/*>is_blocked*/: bool,
+    /// The id of the connection on which the batches are sent.
+    road/*>connection_id*/: u64,
+    /// The back-off of the current series of failures.
     pauses: Option<Pauses>,
-    unknown_tries: u32,
-    /// It has heard of another leader since its last failure, so the next failure is old news.
+    /// The number of attempts since the last success that failed with an unknown topic.
+    unknown_tries/*>unknown_topic_tries*/: u32,
+    /// Whether the leader has changed since the last failure. The next failure then concerns the
+    /// old leader, and needs no back-off.
     is_rerouted: bool,
 }
 
-/// What is to be done after an answer.
-pub(super) struct Looked {
-    /// The partition may be elsewhere now.
-    pub stale: bool,
-    /// It may send.
-    pub ready: bool,
+/// The actions that the driver must take for a partition after a response.
+pub(super) struct Looked/*>NextSteps*/ {
+    /// Whether the partition's leader may have changed.
+    pub stale/*>needs_refresh*/: bool,
+    /// Whether the partition may send at once.
+    pub ready/*>is_ready*/: bool,
 }
 
 impl Tended {
@@ -46,22 +53,23 @@ impl Tended {
         }
     }
 
-    /// Whether it may send by this connection; then it does.
-    pub(super) fn takes(&mut self, road: u64) -> bool {
-        if self.road != road && self.lane.under_way() == 0 {
-            self.road = road;
+    /// Switches to this connection, unless batches are in flight on another. Returns whether the
+    /// partition may send on it.
+    pub(super) fn takes/*>try_use_connection*/(&mut self, connection_id: u64) -> bool {
+        if self.road != connection_id && self.lane.under_way() == 0 {
+            self.road = connection_id;
         }
-        self.road == road
+        self.road == connection_id
     }
 
-    /// The name belongs to another topic now.
-    pub(super) fn start_over(&mut self) {
+    /// Restarts the sequences and the count of attempts, because the topic was created again.
+    pub(super) fn start_over/*>reset_for_new_topic*/(&mut self) {
         self.unknown_tries = 0;
         self.lane.start_over();
     }
 
-    /// The partition has another leader or epoch, so there is no reason to pause.
-    pub(super) fn reroute(&mut self, now: Instant) {
+    /// Ends the back-off, because the partition has a new leader or epoch.
+    pub(super) fn reroute/*>handle_leader_change*/(&mut self, now: Instant) {
         self.pauses = None;
         match self.lane.paused_until() {
             Some(_) => self.lane.pause(now),
@@ -69,7 +77,9 @@ impl Tended {
         }
     }
 
-    pub(super) fn tend(&mut self, options: &Options, now: Instant) -> Looked {
+    /// Schedules the retry after an error, once all responses have arrived. Fails the batches if
+    /// the topic was unknown too often.
+    pub(super) fn tend/*>schedule_retry*/(&mut self, options: &Options, now: Instant) -> Looked {
         if self.lane.last_error().is_none() {
             self.pauses = None;
             self.unknown_tries = 0;
@@ -78,10 +88,10 @@ impl Tended {
             stale: false,
             ready: false,
         };
-        let Some(why) = self.lane.drained() else {
+        let Some(cause) = self.lane.drained() else {
             return nothing;
         };
-        let Some(error) = why.filter(|_| !std::mem::take(&mut self.is_rerouted)) else {
+        let Some(error) = cause.filter(|_| !std::mem::take(&mut self.is_rerouted)) else {
             self.lane.pause(now);
             return Looked {
                 ready: true,
@@ -106,7 +116,7 @@ impl Tended {
     }
 }
 
-/// How long to wait before the next try.
+/// Returns how long to wait after `error` before the next attempt.
 pub(super) fn pause_after(error: &Error, pauses: &mut Pauses) -> Duration {
     match error.kind {
         Kind::Broker(ErrorCode::CONCURRENT_TRANSACTIONS) => MARKERS_PAUSE,
@@ -114,8 +124,9 @@ pub(super) fn pause_after(error: &Error, pauses: &mut Pauses) -> Duration {
     }
 }
 
-/// A batch's time is up; `last` is what went wrong before.
-pub(super) fn timed_out(last: Option<&Error>) -> Error {
+/// Returns the error for a batch whose delivery timeout has expired. `last` is the last failure
+/// before that.
+pub(super) fn timed_out/*>delivery_timeout_error*/(last: Option<&Error>) -> Error {
     let context = match last {
         Some(last) => format!("not acknowledged in time; the last try: {last}"),
         None => "not acknowledged in time".to_owned(),

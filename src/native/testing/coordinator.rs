@@ -10,21 +10,22 @@ use corelog_wire::native::{Api, Meta, encode};
 
 use super::fake::Fate;
 
-/// The epochs of an id are used up after so many.
-const EPOCHS: i16 = 4;
+/// The number of epochs after which the producer id changes.
+const EPOCHS/*>EPOCHS_PER_ID*/: i16 = 4;
 
+/// A fake transaction coordinator for one transactional id.
 #[derive(Default)]
-pub(crate) struct Transactions {
-    /// What becomes of the next EndTransaction requests, one each.
-    pub fates: VecDeque<Fate>,
-    /// All later ones are refused.
+pub(crate) struct Transactions/*>FakeCoordinator*/ {
+    /// The faults to inject into the next EndTransaction requests, one each.
+    pub fates/*>faults*/: VecDeque<Fate>,
+    /// Whether the requests after those get `COORDINATOR_LOAD_IN_PROGRESS`.
     pub is_loading: bool,
     /// Whether each transaction that has ended was committed.
     pub ended: Vec<bool>,
     /// How many epochs were given out.
     epochs: i16,
-    /// The end that may be asked for again.
-    last: Option<(Producer, bool)>,
+    /// The producer and the commit flag of the last end, whose request may be repeated.
+    last/*>last_end*/: Option<(Producer, bool)>,
 }
 
 impl Transactions {
@@ -35,16 +36,19 @@ impl Transactions {
         }
     }
 
-    /// A new producer takes the id.
+    /// Simulates a new producer that takes the transactional id.
     pub(crate) fn fence(&mut self) {
         self.epochs += 1;
         self.last = None;
     }
 
+    /// Aborts the open transaction, as its timeout would.
     pub(crate) fn time_out(&mut self) {
         self.end(self.producer(), false);
     }
 
+    /// Ends the current transaction, or recognises a repeated request, and returns the response's
+    /// code.
     fn end(&mut self, producer: Producer, commit: bool) -> ErrorCode {
         if producer == self.producer() {
             self.epochs += 1;
@@ -58,8 +62,8 @@ impl Transactions {
         }
     }
 
-    /// None if the connection is to break.
-    pub(super) fn answer(&mut self, api: Api, meta: &Meta) -> Option<Vec<Bytes>> {
+    /// Returns the response frame for a request, or `None` if the connection is to break.
+    pub(super) fn answer/*>respond*/(&mut self, api: Api, meta: &Meta) -> Option<Vec<Bytes>> {
         let correlation = meta.header().correlation;
         let frame = match api {
             Api::FindCoordinator => {
@@ -91,19 +95,21 @@ impl Transactions {
         Some(frame.unwrap())
     }
 
-    fn asked_to_end(&mut self, meta: &Meta) -> Option<ErrorCode> {
-        let asked = meta.read::<EndTransactionRequest>().unwrap();
+    /// Applies an EndTransaction request with the next fault. Returns `None` if the connection is
+    /// to break.
+    fn asked_to_end/*>handle_end_transaction*/(&mut self, meta: &Meta) -> Option<ErrorCode> {
+        let request = meta.read::<EndTransactionRequest>().unwrap();
         let producer = Producer {
-            id: asked.producer.id.to_native(),
-            epoch: asked.producer.epoch.to_native(),
+            id: request.producer.id.to_native(),
+            epoch: request.producer.epoch.to_native(),
         };
         match self.fates.pop_front() {
             None if self.is_loading => Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
-            None | Some(Fate::Sound) => Some(self.end(producer, asked.commit)),
+            None | Some(Fate::Sound) => Some(self.end(producer, request.commit)),
             Some(Fate::Refused(code)) => Some(code),
             Some(Fate::Lost) => None,
             Some(Fate::Unanswered) => {
-                self.end(producer, asked.commit);
+                self.end(producer, request.commit);
                 None
             }
         }

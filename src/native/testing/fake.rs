@@ -1,4 +1,4 @@
-//! The broker in memory, and what tests do with it.
+//! The fake broker, and the methods by which tests control it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,50 +21,57 @@ pub(crate) const TOPIC: &str = "t";
 /// A topic that may be described, but not written.
 pub(crate) const FORBIDDEN: &str = "forbidden";
 pub(super) const FORBIDDEN_ID: [u8; 16] = [9; 16];
-const WAIT: Duration = Duration::from_secs(120);
+const WAIT/*>TEST_TIMEOUT*/: Duration = Duration::from_secs(120);
 
-/// What becomes of the next batches that are produced, one each.
+/// The fake broker's treatment of one produced batch or EndTransaction request.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) enum Fate {
-    /// Written and answered.
-    Sound,
+pub(crate) enum Fate/*>InjectedFault*/ {
+    /// The request is applied, and gets its response.
+    Sound/*>NoFault*/,
+    /// The request is rejected with this code.
     Refused(ErrorCode),
-    /// The connection breaks before it is written.
-    Lost,
-    /// It is written, and the connection breaks before the answer.
-    Unanswered,
+    /// The connection breaks before the request is applied.
+    Lost/*>RequestLost*/,
+    /// The request is applied, and the connection breaks before the response.
+    Unanswered/*>ResponseLost*/,
 }
 
+/// The fake broker's logs, its injected faults, and its record of requests.
 #[derive(Default)]
-pub(crate) struct State {
-    /// The topic's.
-    pub(super) id: [u8; 16],
+pub(crate) struct State/*>FakeBrokerState*/ {
+    pub(super) id/*>topic_id*/: [u8; 16],
     pub(super) logs: BTreeMap<i32, Log>,
     pub(super) ports: Vec<u16>,
-    pub fates: VecDeque<Fate>,
-    /// Partitions are owned by the core of their index and this, by turns.
-    pub shift: i32,
+    /// The faults to inject into the next produced batches, one each.
+    pub fates/*>faults*/: VecDeque<Fate>,
+    /// Moves partitions between cores: the owner is the partition index plus this, modulo the
+    /// cores.
+    pub shift/*>core_shift*/: i32,
     pub ranges: Vec<ApiRange>,
-    /// Answers to Produce are held back.
-    pub held: bool,
-    /// Lookups of offsets wait; so many have come.
-    pub lookups_held: bool,
+    /// Whether responses to Produce are held back.
+    pub held/*>holds_produces*/: bool,
+    /// Whether responses to ListOffsets are held back.
+    pub lookups_held/*>holds_lookups*/: bool,
+    /// The number of ListOffsets requests received.
     pub lookups: usize,
-    /// Written to partition 0 right after the next lookup's answer.
-    pub late: Option<Bytes>,
-    /// Versions and counts of parts of the Produces that came.
+    /// A batch to append to partition 0 right after the next ListOffsets response is computed.
+    pub late/*>late_batch*/: Option<Bytes>,
+    /// The version and the number of batches of each Produce request.
     pub produces: Vec<(u16, usize)>,
-    /// Cores and credits of subscriptions.
+    /// The core and the initial credit of each subscription.
     pub subscribed: Vec<(u16, u64)>,
-    /// What subscriptions have sent.
+    /// The payload bytes that all subscriptions have sent.
     pub sent_bytes: usize,
     pub(super) next_producer: i64,
     pub transactions: Transactions,
 }
 
-pub(crate) struct Fake {
+/// An in-memory broker with one topic, and one loopback port per core.
+pub(crate) struct Fake/*>FakeBroker*/ {
     pub state: Arc<Mutex<State>>,
+    /// Notified after each change of the state.
     pub changed: Arc<Notify>,
+    /// Notified to break all connections.
     broken: Arc<Notify>,
     tasks: JoinSet<()>,
 }
@@ -73,12 +80,13 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What must come soon, comes.
-pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(WAIT, what).await.expect("it comes")
+/// Awaits a future, and panics if it takes longer than the tests' timeout.
+pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(WAIT, future).await.expect("the future completes in time")
 }
 
 impl Fake {
+    /// Starts a broker with this many cores, and one empty topic with this many partitions.
     pub(crate) async fn start(cores: usize, partitions: i32) -> Self {
         let mut fake = Self {
             state: Arc::new(Mutex::new(State {
@@ -112,6 +120,7 @@ impl Fake {
         fake
     }
 
+    /// Returns a client builder for this broker, with short pauses.
     pub(crate) fn builder(&self) -> Builder {
         let port = lock(&self.state).ports[0];
         let ms = Duration::from_millis;
@@ -130,16 +139,16 @@ impl Fake {
         self.changed.notify_waiters();
     }
 
-    /// All connections break.
-    pub(crate) fn break_all(&self) {
+    pub(crate) fn break_all/*>break_connections*/(&self) {
         self.broken.notify_waiters();
     }
 
-    /// The batches of a partition.
+    /// Returns the batches of a partition.
     pub(crate) fn batches(&self, partition: i32) -> Vec<Bytes> {
         lock(&self.state).logs[&partition].batches.clone()
     }
 
+    /// Sets a partition's log start offset, as retention would.
     pub(crate) fn truncate_front(&self, partition: i32, start: i64) {
         self.change(|state| {
             let log = state.logs.get_mut(&partition).unwrap();
@@ -147,14 +156,14 @@ impl Fake {
         });
     }
 
-    /// Waits until the state is as it should be.
-    pub(crate) async fn until(&self, is: impl Fn(&State) -> bool) {
+    /// Waits until the state satisfies `condition`.
+    pub(crate) async fn until/*>wait_until*/(&self, condition: impl Fn(&State) -> bool) {
         soon(async {
             loop {
                 let changed = self.changed.notified();
                 tokio::pin!(changed);
                 changed.as_mut().enable();
-                if is(&lock(&self.state)) {
+                if condition(&lock(&self.state)) {
                     return;
                 }
                 changed.await;
@@ -170,6 +179,7 @@ impl State {
         u16::try_from((partition + self.shift) % cores).unwrap()
     }
 
+    /// Returns the metadata of the broker's topic.
     pub(super) fn topic(&self) -> Topic {
         let partitions = self.logs.keys().map(|index| Partition {
             index: *index,
@@ -185,7 +195,8 @@ impl State {
         }
     }
 
-    pub(super) fn named(&self, name: &str) -> Topic {
+    /// Returns the metadata for a name, with an error if there is no such topic.
+    pub(super) fn named/*>topic_by_name*/(&self, name: &str) -> Topic {
         match name {
             TOPIC => self.topic(),
             FORBIDDEN => Topic {
@@ -202,8 +213,8 @@ impl State {
         }
     }
 
-    /// The topic is deleted and made anew.
-    pub(crate) fn remake(&mut self) {
+    /// Replaces the topic by an empty one with a new id.
+    pub(crate) fn remake/*>recreate_topic*/(&mut self) {
         self.id[0] += 1;
         self.logs.values_mut().for_each(|log| *log = Log::default());
     }
@@ -214,14 +225,14 @@ impl State {
     }
 }
 
-/// What the fake speaks: the first version of everything, and of Produce up to this one.
+/// Returns API ranges with version 1 of everything, and of Produce up to `produce_max`.
 pub(crate) fn ranges(produce_max: u16) -> Vec<ApiRange> {
-    let each = Api::ALL.into_iter().map(|api| ApiRange {
+    let api_ranges = Api::ALL.into_iter().map(|api| ApiRange {
         max: match api {
             Api::Produce => produce_max,
             _ => 1,
         },
         ..api.range()
     });
-    each.collect()
+    api_ranges.collect()
 }

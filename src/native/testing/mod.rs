@@ -1,5 +1,5 @@
-//! A broker in memory, for tests: it keeps batches, numbers them, knows producers as a partition
-//! does, and fails as it is told to.
+//! An in-memory broker for tests. It stores batches, assigns offsets, checks producer sequences as
+//! a partition does, and injects faults on demand.
 
 mod coordinator;
 mod fake;

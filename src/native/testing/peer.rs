@@ -1,4 +1,4 @@
-//! One connection of the broker in memory.
+//! One connection of the fake broker.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -17,23 +17,26 @@ use tokio::task::JoinSet;
 
 use super::fake::{FORBIDDEN_ID, Fate, State, lock};
 
+/// Serves one connection to one core of the fake broker.
 #[derive(Clone)]
-pub(super) struct Peer {
+pub(super) struct Peer/*>FakeConnection*/ {
     pub(super) state: Arc<Mutex<State>>,
     pub(super) changed: Arc<Notify>,
     pub(super) broken: Arc<Notify>,
     pub(super) core: u16,
 }
 
-type Out = mpsc::UnboundedSender<Vec<Bytes>>;
+/// Queues response frames for the connection's writer.
+type Out/*>FrameSender*/ = mpsc::UnboundedSender<Vec<Bytes>>;
 
 impl Peer {
+    /// Serves the connection until it closes, or the test breaks it.
     pub(super) async fn serve(self, stream: TcpStream) {
         stream.set_nodelay(true).unwrap();
         let (read, mut write) = stream.into_split();
-        let (to, mut from) = mpsc::unbounded_channel::<Vec<Bytes>>();
+        let (sender, mut receiver) = mpsc::unbounded_channel::<Vec<Bytes>>();
         let writer = async move {
-            while let Some(parts) = from.recv().await {
+            while let Some(parts) = receiver.recv().await {
                 write.write_all(&parts.concat()).await.ok()?;
             }
             Some(())
@@ -41,13 +44,13 @@ impl Peer {
         let broken = Arc::clone(&self.broken);
         tokio::select! {
             _ = writer => {}
-            _ = self.read(read, to) => {}
+            _ = self.read(read, sender) => {}
             () = broken.notified() => {}
         }
     }
 
-    /// None once the connection is to end.
-    async fn read(self, mut socket: OwnedReadHalf, out: Out) -> Option<()> {
+    /// Reads and handles requests. Returns `None` when the connection is to close.
+    async fn read/*>handle_requests*/(self, mut socket: OwnedReadHalf, out: Out) -> Option<()> {
         let limits = Limits {
             meta_bytes_max: META_BYTES_MAX,
             payload_bytes_max: 1 << 26,
@@ -69,9 +72,9 @@ impl Peer {
             match Api::from_number(header.api).unwrap() {
                 Api::Produce => self.produce(&meta, &payload, &out).await?,
                 Api::Subscribe => {
-                    let (credit, given) = mpsc::unbounded_channel();
+                    let (credit, credits) = mpsc::unbounded_channel();
                     streams.insert(header.correlation, credit);
-                    tasks.spawn(self.clone().stream(meta, out.clone(), given));
+                    tasks.spawn(self.clone().stream(meta, out.clone(), credits));
                 }
                 Api::Credit => {
                     let request = meta.read::<CreditRequest>().unwrap();
@@ -92,16 +95,17 @@ impl Peer {
                     });
                 }
                 api @ (Api::FindCoordinator | Api::InitTransactions | Api::EndTransaction) => {
-                    let answer = lock(&self.state).transactions.answer(api, &meta);
+                    let response = lock(&self.state).transactions.answer(api, &meta);
                     self.changed.notify_waiters();
-                    out.send(answer?).ok()?;
+                    out.send(response?).ok()?;
                 }
                 api => out.send(self.answer(api, &meta)).ok()?,
             }
         }
     }
 
-    fn answer(&self, api: Api, meta: &Meta) -> Vec<Bytes> {
+    /// Returns the response frame for Hello, Metadata, InitProducer or ListOffsets.
+    fn answer/*>respond*/(&self, api: Api, meta: &Meta) -> Vec<Bytes> {
         let mut state = lock(&self.state);
         let correlation = meta.header().correlation;
         match api {
@@ -126,10 +130,10 @@ impl Peer {
                 encode(correlation, 0, &hello, vec![]).unwrap()
             }
             Api::Metadata => {
-                let asked = meta.read::<MetadataRequest>().unwrap();
-                let known = vec![state.topic()];
-                let topics = match asked.topics.as_ref() {
-                    None => known,
+                let request = meta.read::<MetadataRequest>().unwrap();
+                let all_topics = vec![state.topic()];
+                let topics = match request.topics.as_ref() {
+                    None => all_topics,
                     Some(names) => names.iter().map(|n| state.named(n.as_str())).collect(),
                 };
                 let metadata = MetadataResponse {
@@ -149,8 +153,8 @@ impl Peer {
                 encode(correlation, 0, &response, vec![]).unwrap()
             }
             Api::ListOffsets => {
-                let asked = meta.read::<ListOffsetsRequest>().unwrap();
-                let parts = asked.parts.iter().map(|part| Listed {
+                let request = meta.read::<ListOffsetsRequest>().unwrap();
+                let parts = request.parts.iter().map(|part| Listed {
                     error: 0,
                     offset: state.logs[&part.partition.to_native()].list(part.time.to_native()),
                     time: -1,
@@ -164,10 +168,12 @@ impl Peer {
                 }
                 encode(correlation, 0, &response, vec![]).unwrap()
             }
-            api => panic!("{api:?} is not asked for here"),
+            api => panic!("{api:?} is not implemented by the fake broker"),
         }
     }
 
+    /// Appends a request's batches with the injected faults. Returns `None` if the connection is to
+    /// break.
     async fn produce(&self, meta: &Meta, payload: &Bytes, out: &Out) -> Option<()> {
         let version = meta.header().version;
         let parts: Vec<([u8; 16], i32, Bytes)> = match version {
@@ -184,12 +190,12 @@ impl Peer {
             let mut state = lock(&self.state);
             state.produces.push((version, parts.len()));
             for (topic, partition, batch) in parts {
-                let fate = state.fates.pop_front().unwrap_or(Fate::Sound);
-                let mine = state.core_of(partition) == self.core;
-                let outcome = match fate {
+                let fault = state.fates.pop_front().unwrap_or(Fate::Sound);
+                let is_owner = state.core_of(partition) == self.core;
+                let outcome = match fault {
                     _ if topic == FORBIDDEN_ID => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
                     _ if topic != state.id => Err(ErrorCode::UNKNOWN_TOPIC_ID),
-                    _ if !mine => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                    _ if !is_owner => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                     Fate::Refused(code) => Err(code),
                     Fate::Lost => {
                         broken = true;
@@ -199,7 +205,7 @@ impl Peer {
                         state.logs.get_mut(&partition).unwrap().append(&batch)
                     }
                 };
-                broken |= fate == Fate::Unanswered;
+                broken |= fault == Fate::Unanswered;
                 produced.push(Produced {
                     error: outcome.err().map_or(0, |code| code.0),
                     base_offset: outcome.unwrap_or(-1),
@@ -225,26 +231,26 @@ impl Peer {
         out.send(frame).ok()
     }
 
-    async fn wait_while(&self, is: impl Fn(&State) -> bool) {
+    async fn wait_while(&self, condition: impl Fn(&State) -> bool) {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if !is(&lock(&self.state)) {
+            if !condition(&lock(&self.state)) {
                 return;
             }
             changed.await;
         }
     }
 
-    /// One subscription, until its connection ends or its credit's sender is dropped.
-    async fn stream(self, meta: Meta, out: Out, mut given: mpsc::UnboundedReceiver<u64>) {
+    /// Serves one subscription, until its connection closes or the sender of its credit is dropped.
+    async fn stream/*>run_subscription*/(self, meta: Meta, out: Out, mut credits: mpsc::UnboundedReceiver<u64>) {
         let request = meta.read::<SubscribeRequest>().unwrap();
         let mut credit = i64::try_from(request.credit_bytes.to_native()).unwrap();
-        let mut places: Vec<(i32, i64)> = Vec::new();
+        let mut cursors: Vec<(i32, i64)> = Vec::new();
         let topic = request.parts.first().map(|part| part.topic);
         for part in request.parts.iter() {
-            places.push((part.partition.to_native(), part.offset.to_native()));
+            cursors.push((part.partition.to_native(), part.offset.to_native()));
         }
         let bytes_max = u64::from(request.bytes_max.to_native());
         self.change(|state| {
@@ -256,10 +262,10 @@ impl Peer {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            for (at, place) in places.iter_mut().enumerate() {
+            for (index, cursor) in cursors.iter_mut().enumerate() {
                 while credit > 0
                     && let Some((sent, bytes)) =
-                        self.next_frame(at, topic, place, bytes_max.min(credit.unsigned_abs()))
+                        self.next_frame(index, topic, cursor.0, &mut cursor.1, bytes_max.min(credit.unsigned_abs()))
                 {
                     let sent_bytes = bytes.iter().map(Bytes::len).sum::<usize>();
                     credit -= i64::try_from(sent_bytes).unwrap();
@@ -278,7 +284,7 @@ impl Peer {
                 }
             }
             tokio::select! {
-                more = given.recv() => match more {
+                more = credits.recv() => match more {
                     Some(more) => credit += i64::try_from(more).unwrap(),
                     None => return,
                 },
@@ -292,20 +298,22 @@ impl Peer {
         self.changed.notify_waiters();
     }
 
+    /// Returns a partition's next batches or error, and advances its cursor. The offset `i64::MAX`
+    /// marks a partition that has failed.
     fn next_frame(
         &self,
-        at: usize,
+        index: usize,
         topic: Option<[u8; 16]>,
-        (partition, offset): &mut (i32, i64),
+        partition: i32, offset: &mut i64,
         bytes_max: u64,
     ) -> Option<(Sent, Vec<Bytes>)> {
         let state = lock(&self.state);
-        let log = &state.logs[partition];
-        let mine = state.core_of(*partition) == self.core;
+        let log = &state.logs[&partition];
+        let is_owner = state.core_of(partition) == self.core;
         let (error, batches, next) = match *offset {
             i64::MAX => return None,
             _ if topic != Some(state.id) => (ErrorCode::UNKNOWN_TOPIC_ID, vec![], i64::MAX),
-            _ if !mine => (ErrorCode::NOT_LEADER_OR_FOLLOWER, vec![], i64::MAX),
+            _ if !is_owner => (ErrorCode::NOT_LEADER_OR_FOLLOWER, vec![], i64::MAX),
             o if o < log.start || o > log.next => {
                 (ErrorCode::OFFSET_OUT_OF_RANGE, vec![], i64::MAX)
             }
@@ -324,13 +332,14 @@ impl Peer {
             position: 0,
             bytes: u32::try_from(bytes).unwrap(),
         };
-        let part = u32::try_from(at).unwrap();
+        let part = u32::try_from(index).unwrap();
         Some((Sent { part, fetched }, batches))
     }
 }
 
-fn slices(parts: &[ArchivedProducePart], payload: &Bytes) -> Vec<([u8; 16], i32, Bytes)> {
-    let each = parts.iter().map(|part| {
+/// Returns the topic id, the partition and the batch of each part of a Produce request.
+fn slices/*>split_payload*/(parts: &[ArchivedProducePart], payload: &Bytes) -> Vec<([u8; 16], i32, Bytes)> {
+    let batches = parts.iter().map(|part| {
         let begin = part.position.to_native() as usize;
         let end = begin + part.bytes.to_native() as usize;
         (
@@ -339,5 +348,5 @@ fn slices(parts: &[ArchivedProducePart], payload: &Bytes) -> Vec<([u8; 16], i32,
             payload.slice(begin..end),
         )
     });
-    each.collect()
+    batches.collect()
 }

@@ -8,13 +8,16 @@ use corelog_native::{
 };
 use tokio::time::{Instant, timeout_at};
 
-/// A transaction takes records for so long. A longer one costs less per record, and its readers wait longer.
+/// How long a transaction collects records. A longer one costs less per record, but its readers
+/// wait longer.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
-/// An instance that dies or hangs holds up the readers of committed records for so long at most.
+/// The longest time for which a dead or hung instance blocks the readers of committed records.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// In a row. A record that the broker refuses would fail for ever.
+/// The limit of consecutive failed transactions. A record that the broker rejects would fail for
+/// ever.
 const FAILURES_MAX: u32 = 20;
 
+/// Parses the command line, and copies records until a fatal error or too many failures.
 pub(crate) async fn run(
     mut arguments: impl Iterator<Item = String>,
 ) -> Result<(), Box<dyn std::error::Error>> {
@@ -60,7 +63,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the number of records. An early return drops the transaction, which aborts it.
+/// Copies records in one transaction, and returns their number. An early return drops the
+/// transaction, which aborts it.
 async fn transact(
     consumer: &mut GroupConsumer,
     producer: &mut TransactionalProducer,
@@ -91,12 +95,13 @@ async fn transact(
     Ok(count)
 }
 
-fn transform(read: Consumed) -> Record {
+/// Turns a consumed record into one to produce, for the same partition.
+fn transform(consumed: Consumed) -> Record {
     Record {
-        key: read.key,
-        value: read.value,
-        headers: read.headers,
-        partition: Some(read.partition),
-        timestamp: Some(read.timestamp),
+        key: consumed.key,
+        value: consumed.value,
+        headers: consumed.headers,
+        partition: Some(consumed.partition),
+        timestamp: Some(consumed.timestamp),
     }
 }

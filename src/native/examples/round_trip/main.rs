@@ -1,5 +1,5 @@
-//! Everything that the client does, once: `round_trip [HOST:PORT]`. It makes a topic of its own, and
-//! deletes it.
+//! A tour of the client: `round_trip [HOST:PORT]`. It creates its own topic, and deletes it at the
+//! end.
 
 mod scenario;
 

@@ -1,4 +1,4 @@
-//! Topics, writing, reading, seeking. A test runs it against a broker.
+//! Creates a topic, writes, reads, seeks, and deletes the topic. A test runs this against a broker.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use corelog_native::{
 const TOPIC: &str = "round-trip";
 const ZERO: PartitionIndex = PartitionIndex(0);
 
-/// What was done, a line each.
+/// Runs the scenario, and returns one line of output per step.
 pub(crate) async fn run(address: &str) -> Result<Vec<String>, Error> {
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     let client = Client::builder().bootstrap(address).connect().await?;
 
     let topic = NewTopic::new()
@@ -19,9 +19,9 @@ pub(crate) async fn run(address: &str) -> Result<Vec<String>, Error> {
         .config("retention.ms", "3600000");
     client.create_topic(TOPIC, topic).await?;
     let topic = client.topic(TOPIC).await?;
-    said.push(format!("{} partition", topic.partitions.len()));
+    output.push(format!("{} partition", topic.partitions.len()));
 
-    // Twenty records, an hour apart, of which no one is waited for; then for all.
+    // Send twenty records with timestamps an hour apart. Only then await their acknowledgements.
     let producer = client.producer(TOPIC).compression(Codec::Zstd);
     let producer = producer.build().await?;
     let mut acks = Vec::new();
@@ -36,34 +36,34 @@ pub(crate) async fn run(address: &str) -> Result<Vec<String>, Error> {
     for ack in acks {
         last = Some(ack.await?.offset);
     }
-    said.push(format!("last offset {}", last.unwrap_or_default()));
+    output.push(format!("last offset {}", last.unwrap_or_default()));
 
     let consumer = client.consumer(TOPIC).start(Position::Earliest);
     let mut consumer = consumer.build().await?;
     let first = consumer.next().await?;
-    said.push(text(first.value.as_deref()));
+    output.push(text(first.value.as_deref()));
     consumer
         .seek(ZERO, Position::Time(TimestampMs(7 * 3_600_000 - 1)))
         .await?;
-    said.push(text(consumer.next().await?.value.as_deref()));
+    output.push(text(consumer.next().await?.value.as_deref()));
     let position = consumer.position(ZERO).unwrap_or_default();
-    said.push(format!("next offset {position}"));
+    output.push(format!("next offset {position}"));
 
-    // What comes now reaches a consumer that waits.
+    // A consumer at the end of the partition receives new records.
     consumer.seek(ZERO, Position::Latest).await?;
     let ack = producer.send(Record::new("now")).await?;
-    said.push(text(consumer.next().await?.value.as_deref()));
+    output.push(text(consumer.next().await?.value.as_deref()));
     ack.await?;
 
     let wanted = BTreeMap::from([(ZERO, Position::Latest)]);
     let ends = client.offsets(TOPIC, &wanted).await?;
     let end = ends.get(&ZERO).copied().unwrap_or_default();
-    said.push(format!("end {end}"));
+    output.push(format!("end {end}"));
     producer.close().await;
     client.delete_topic(TOPIC).await?;
     let gone = client.topic(TOPIC).await.err();
-    said.push(gone.map_or("still there".into(), |error| error.to_string()));
-    Ok(said)
+    output.push(gone.map_or("still there".into(), |error| error.to_string()));
+    Ok(output)
 }
 
 fn text(value: Option<&[u8]>) -> String {

@@ -1,4 +1,4 @@
-//! What a transactional producer is made from.
+//! The builder of a transactional producer.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use super::producer::TransactionalProducer;
 use super::session::Session;
 use crate::{Client, Error, Kind, ProducerBuilder};
 
-/// The longest string of Kafka's protocol, whose tools show the id.
+/// The maximum length of a transactional id. It is the longest string of Kafka's protocol, whose
+/// tools show the id.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The settings of a [`TransactionalProducer`]; see [`ProducerBuilder::transactional`].
@@ -14,7 +15,7 @@ const ID_BYTES_MAX: usize = i16::MAX as usize;
 pub struct TransactionalBuilder {
     client: Client,
     producer: ProducerBuilder,
-    id: String,
+    id/*>transactional_id*/: String,
     timeout: Duration,
 }
 
@@ -28,8 +29,9 @@ impl TransactionalBuilder {
         }
     }
 
-    /// The coordinator aborts a transaction this long after its first write; 60 s if not set. Must not be above the
-    /// broker's `transaction.max.timeout.ms`. After a crash, readers of committed records may wait this long.
+    /// Sets how long after its first write the coordinator aborts a transaction; 60 s by default.
+    /// Must not be above the broker's `transaction.max.timeout.ms`. After a crash, readers of
+    /// committed records may wait this long.
     pub fn timeout(mut self, time: Duration) -> Self {
         self.timeout = time;
         self
@@ -52,7 +54,7 @@ impl TransactionalBuilder {
             let context = "a transaction's timeout is from 1 ms up to transaction.max.timeout.ms";
             return Err(Error::new(Kind::Invalid, context));
         };
-        // First, so that a wrong setting or topic fences nobody.
+        // Build the producer first, so that a wrong setting or topic fences no other producer.
         let producer = self.producer.build().await?;
         let session = Session::start(self.client, self.id, timeout_ms.unsigned_abs()).await?;
         Ok(TransactionalProducer::new(producer, session))

@@ -5,7 +5,7 @@
 //! | accepted | not sent | committed | goes on |
 //! | refused, or not sent | accepted | aborted | goes on |
 //! | refused at the first try, or not sent | refused | never commits | ends |
-//! | refused at a later try, or answered unreadably | refused | unknown | ends |
+//! | refused at a later try, or with an unreadable response | refused | unknown | ends |
 //!
 //! The coordinator refuses a commit in the same way whether the transaction has timed out or another producer has the
 //! id. It accepts the abort only in the first case, and never after a commit.
@@ -24,36 +24,46 @@ use crate::counters::Count;
 use crate::error::closed;
 use crate::{Error, GroupOffsets, Kind, Producer};
 
-/// The task tries for as long as this lives, and for `retry_for` after that.
-pub(super) struct Ending {
-    end: End,
+/// The handle of the task that commits or aborts a transaction. The task retries while this handle
+/// lives, and for `retry_for` after that.
+pub(super) struct Ending/*>PendingEnd*/ {
+    end/*>decision*/: End,
     task: JoinHandle<Option<Ended>>,
-    /// Why the last try has failed.
-    trouble: watch::Receiver<String>,
+    /// The error message of the last failed attempt.
+    trouble/*>last_error*/: watch::Receiver<String>,
 }
 
+/// The final outcome of a commit or an abort.
 #[must_use]
-pub(super) enum Ended {
-    AsAsked(Identity),
-    /// It was to commit.
+pub(super) enum Ended/*>EndOutcome*/ {
+    /// The transaction ended as requested. Holds the id and epoch for the next one.
+    AsAsked/*>AsRequested*/(Identity),
+    /// The transaction was to commit, but was aborted because of this error. The producer can
+    /// continue.
     Aborted(Identity, Error),
+    /// The producer can begin no more transactions.
     Fatal(Error),
 }
 
-struct Task {
+/// The task that commits or aborts one transaction.
+struct Task/*>EndTask*/ {
     session: Session,
+    /// The consumer offsets in the transaction, to be marked as committed with it.
     offsets: Vec<GroupOffsets>,
-    trouble: watch::Sender<String>,
+    /// Publishes the message of each failed attempt. It closes when the handle is dropped.
+    trouble/*>last_error*/: watch::Sender<String>,
 }
 
-/// An error that will not pass.
-struct Refusal {
+/// An error of EndTransaction that is not retriable.
+struct Refusal/*>EndRefusal*/ {
     error: Error,
-    /// A try may have had its effect all the same.
+    /// Whether an attempt may have taken effect despite the error.
     in_doubt: bool,
 }
 
 impl Ending {
+    /// Spawns the task that ends the transaction. An abort fails the unacknowledged records at
+    /// once.
     pub(super) fn start(
         session: &Session,
         producer: &Producer,
@@ -64,35 +74,36 @@ impl Ending {
             let aborted = Error::new(Kind::Closed, "the transaction was aborted");
             producer.shared().fail(&aborted);
         }
-        let (report, trouble) = watch::channel(String::new());
+        let (error_sender, last_error) = watch::channel(String::new());
         let task = Task {
             session: session.clone(),
             offsets,
-            trouble: report,
+            trouble: error_sender,
         };
         let run = task.run(producer.clone(), end);
         Self {
             end,
             task: session.client.runtime().spawn(run),
-            trouble,
+            trouble: last_error,
         }
     }
 
-    /// Cancel-safe. Must not be called again once it has succeeded.
+    /// Waits for the transaction's outcome. Cancel safe. Must not be called again once it has
+    /// succeeded.
     ///
     /// # Errors
-    /// A try has failed and `retry_for` has passed. The task goes on.
+    /// If an attempt has failed and `retry_for` has passed. The task continues.
     pub(super) async fn wait(
         &mut self,
         session: &Session,
         producer: &Producer,
     ) -> Result<Ended, Error> {
         let task = &mut self.task;
-        let trouble = &mut self.trouble;
+        let last_error = &mut self.trouble;
         let overdue = async {
             producer.flush().await;
             sleep(session.client.options().retry_for).await;
-            trouble.changed().await
+            last_error.changed().await
         };
         let joined = tokio::select! {
             biased;
@@ -107,7 +118,8 @@ impl Ending {
             }
             (Some(None), End::Abort) => Ok(Ended::Fatal(Consequence::Fatal.of(closed()))),
             (None, End::Commit) => {
-                // After a failure, the task has sent no commit.
+                // If the transaction had already failed, the task sent no commit, so the outcome is
+                // known.
                 producer.shared().open().check()?;
                 Err(Consequence::Unknown.of(self.timed_out()))
             }
@@ -115,7 +127,7 @@ impl Ending {
         }
     }
 
-    fn timed_out(&self) -> Error {
+    fn timed_out/*>timeout_error*/(&self) -> Error {
         let last = self.trouble.borrow().clone();
         let context =
             format!("a transaction's end was not confirmed in time; the last try: {last}");
@@ -124,7 +136,8 @@ impl Ending {
 }
 
 impl Task {
-    /// None if nobody waits any more.
+    /// Waits for all records, and then commits or aborts. Returns `None` if it gives up,
+    /// `retry_for` after the handle was dropped.
     async fn run(self, producer: Producer, end: End) -> Option<Ended> {
         producer.flush().await;
         let written = producer.shared().open().check();
@@ -145,6 +158,7 @@ impl Task {
         }
     }
 
+    /// Commits the transaction, and aborts it if the coordinator refuses the commit.
     async fn commit(&self) -> Ended {
         match self.ask(End::Commit).await {
             Ok(next) => {
@@ -164,7 +178,8 @@ impl Task {
         }
     }
 
-    /// `cause` says why a transaction that was to commit cannot.
+    /// Aborts the transaction. `cause` is the reason why a requested commit failed, and
+    /// `if_refused` marks the error if the abort fails too.
     async fn abort(&self, cause: Option<Error>, if_refused: Consequence) -> Ended {
         let transactional_id = self.session.id.as_str();
         let next = match self.ask(End::Abort).await {
@@ -182,14 +197,16 @@ impl Task {
             Some(cause) if is_fenced(&cause) => {
                 let kind = Kind::Broker(ErrorCode::TRANSACTION_ABORTABLE);
                 let context = "the coordinator has aborted the transaction: its timeout has passed, \
-                               or another producer asks for the id";
+                               or another producer has requested the id";
                 Ended::Aborted(next, Error::new(kind, context))
             }
             Some(cause) => Ended::Aborted(next, cause),
         }
     }
 
-    async fn ask(&self, end: End) -> Result<Identity, Refusal> {
+    /// Sends EndTransaction until it succeeds or its error is not retriable. Returns the id and
+    /// epoch for the next transaction.
+    async fn ask/*>end_with_retries*/(&self, end: End) -> Result<Identity, Refusal> {
         let mut pauses = pauses(self.session.client.options());
         let mut in_doubt = false;
         loop {
@@ -197,12 +214,13 @@ impl Task {
                 Ok(next) => return Ok(next),
                 Err(error) => error,
             };
-            // A coordinator that says it has moved or is unavailable may have written its decision before.
+            // A coordinator that reports that it has moved or is unavailable may already have
+            // written its decision.
             in_doubt |= error.is_retriable() || error.code().is_none_or(|code| code < 0);
             if !error.is_retriable() {
                 return Err(Refusal { error, in_doubt });
             }
-            tracing::debug!(?end, %error, "a try to end a transaction has failed");
+            tracing::debug!(?end, %error, "an attempt to end a transaction failed");
             self.trouble.send_replace(error.to_string());
             sleep(pause_after(&error, &mut pauses)).await;
         }

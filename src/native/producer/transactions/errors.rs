@@ -1,4 +1,4 @@
-//! What an error means for a transactional producer.
+//! The consequences of an error for a transactional producer.
 
 use std::fmt;
 
@@ -6,29 +6,35 @@ use corelog_wire::kafka::ErrorCode;
 
 use crate::{Error, Kind};
 
-/// It travels as the source of an [`Error`].
+/// The effect of a failed commit or abort on the transaction and its producer. It is stored as the
+/// source of an [`Error`].
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Consequence {
-    Unknown,
+    /// The transaction may have committed. The producer remains usable.
+    Unknown/*>OutcomeUnknown*/,
+    /// The producer can't continue, and the transaction never commits.
     Fatal,
+    /// The producer can't continue, and the transaction may have committed.
     FatalAndUnknown,
 }
 
 impl Error {
-    /// Whether the [`crate::TransactionalProducer`] can begin no more transactions. Mostly another producer has taken
-    /// its transactional id, and then this instance should stop: a new producer would fence the other one in turn.
+    /// Returns whether the [`crate::TransactionalProducer`] can begin no more transactions. Usually
+    /// another producer has taken its transactional id. This instance should then stop, because a
+    /// new producer would fence the other one in turn.
     ///
     /// False for all errors of consumers and of other producers.
     pub fn is_fatal(&self) -> bool {
         self.consequence()
-            .is_some_and(|it| it != Consequence::Unknown)
+            .is_some_and(|consequence| consequence != Consequence::Unknown)
     }
 
-    /// Whether the transaction may have committed, although [`crate::Transaction::commit`] has failed. Don't send its
-    /// records again: ask [`crate::TransactionalProducer::settle`], or rewind the consumer whose offsets it has.
+    /// Returns whether the transaction may have committed, although [`crate::Transaction::commit`]
+    /// has failed. Don't send its records again: call [`crate::TransactionalProducer::settle`], or
+    /// rewind the consumer whose offsets it has.
     pub fn is_outcome_unknown(&self) -> bool {
         self.consequence()
-            .is_some_and(|it| it != Consequence::Fatal)
+            .is_some_and(|consequence| consequence != Consequence::Fatal)
     }
 
     fn consequence(&self) -> Option<Consequence> {
@@ -37,7 +43,8 @@ impl Error {
 }
 
 impl Consequence {
-    pub(super) fn of(self, cause: Error) -> Error {
+    /// Returns `cause`, marked with this consequence.
+    pub(super) fn of/*>attach_to*/(self, cause: Error) -> Error {
         match cause.kind {
             Kind::Broker(_) => Error::with(cause.kind, cause.context, self),
             // Without its mismatch, a refused connection would look retriable.
@@ -47,7 +54,8 @@ impl Consequence {
     }
 }
 
-/// Whether the broker knows a later epoch: the transaction has timed out, or another producer has the id.
+/// Returns whether the broker has a later producer epoch: the transaction has timed out, or another
+/// producer has the id.
 pub(super) fn is_fenced(error: &Error) -> bool {
     matches!(
         error.kind,

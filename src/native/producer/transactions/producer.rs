@@ -12,7 +12,7 @@ use crate::{Ack, Error, GroupOffsets, Kind, Producer, Record};
 /// sees all of a transaction or nothing.
 ///
 /// This loop copies each record exactly once. After any error that is not fatal, it goes back to the committed offsets.
-/// That is right even if the outcome is unknown, because those offsets are only told once the transaction has ended.
+/// That is right even if the outcome is unknown, because those offsets are only returned once the transaction has ended.
 ///
 /// ```no_run
 /// use corelog_native::{Client, Commit, Error, Isolation, Record};
@@ -37,7 +37,7 @@ use crate::{Ack, Error, GroupOffsets, Kind, Producer, Record};
 ///         Ok(()) => {}
 ///         Err(error) if error.is_fatal() => return Err(error),
 ///         Err(error) => {
-///             // A record that the broker never takes fails each time: skip it, or count the tries.
+///             // A record that the broker rejects fails each time: skip it, or limit the tries.
 ///             eprintln!("trying again: {error}");
 ///             consumer.rewind().await?;
 ///         }
@@ -49,17 +49,21 @@ pub struct TransactionalProducer {
     producer: Producer,
     session: Session,
     state: State,
-    /// Those of the open transaction.
+    /// The consumer offsets that were added to the open transaction.
     offsets: Vec<GroupOffsets>,
     /// The coordinator of each group whose offsets were sent.
-    groups: BTreeMap<String, Coordinator>,
+    groups/*>group_coordinators*/: BTreeMap<String, Coordinator>,
 }
 
-enum State {
+/// The state of a transactional producer's current transaction.
+enum State/*>TransactionState*/ {
     /// Nothing was sent in this epoch, so there is nothing to end.
-    Unused,
-    Used,
+    Unused/*>Empty*/,
+    /// Records or offsets were sent, so the transaction needs a commit or an abort.
+    Used/*>Ongoing*/,
+    /// A commit or an abort has started, and its result was not returned yet.
     Ending(Ending),
+    /// A fatal error has occurred, which every later call returns.
     Failed(Error),
 }
 
@@ -83,7 +87,8 @@ impl TransactionalProducer {
         }
     }
 
-    /// Begins a transaction, once the last one has ended. The broker hears of it with its first record or offset.
+    /// Begins a transaction, once the previous one has ended. Nothing is sent to the broker before
+    /// its first record or offset.
     ///
     /// # Cancel safety
     /// Safe.
@@ -150,8 +155,9 @@ impl TransactionalProducer {
         self.settle().await
     }
 
-    /// The first call for a transaction counts.
-    fn end(&mut self, end: End) {
+    /// Starts to commit or abort the ongoing transaction in the background. Only the first call per
+    /// transaction has an effect.
+    fn end/*>start_ending*/(&mut self, end: End) {
         if matches!(self.state, State::Used) {
             let offsets = std::mem::take(&mut self.offsets);
             self.state = State::Ending(Ending::start(&self.session, &self.producer, offsets, end));
@@ -159,9 +165,10 @@ impl TransactionalProducer {
     }
 }
 
-// Most of these are no `async fn`, because `select!` may drop a future that it has never polled.
+// Most of these are not `async fn`s. They must take effect when called, because `select!` may drop
+// a future that it has never polled.
 impl Transaction<'_> {
-    /// As [`Producer::send`].
+    /// Sends a record as part of the transaction; see [`Producer::send`].
     ///
     /// # Cancel safety
     /// A call that is dropped fails the transaction, which would otherwise commit without the record.
@@ -174,7 +181,7 @@ impl Transaction<'_> {
         Step(producer.shared()).run(producer.send(record))
     }
 
-    /// As [`Producer::send_to`].
+    /// Sends a record to any topic as part of the transaction; see [`Producer::send_to`].
     ///
     /// # Cancel safety
     /// A call that is dropped fails the transaction, which would otherwise commit without the record.
@@ -199,7 +206,7 @@ impl Transaction<'_> {
     ///
     /// # Errors
     /// The consumer has lost one of the partitions, or its membership; an earlier failure of this transaction; no
-    /// answer within [`crate::Builder::retry_for`].
+    /// response within [`crate::Builder::retry_for`].
     pub fn send_offsets(
         &mut self,
         offsets: &GroupOffsets,
@@ -207,7 +214,8 @@ impl Transaction<'_> {
         let owner = &mut *self.owner;
         let session = &owner.session;
         let shared = owner.producer.shared();
-        let (offsets, is_empty) = (offsets.clone(), offsets.is_empty());
+        let offsets = offsets.clone();
+        let is_empty = offsets.is_empty();
         if !is_empty {
             owner.state = State::Used;
             owner.offsets.push(offsets.clone());
@@ -232,8 +240,8 @@ impl Transaction<'_> {
     /// next [`TransactionalProducer::begin`] then returns its result.
     ///
     /// # Errors
-    /// - With [`Error::is_outcome_unknown`], the transaction may have committed. Mostly the coordinator has not
-    ///   answered within [`crate::Builder::retry_for`], and the commit goes on in the background.
+    /// - With [`Error::is_outcome_unknown`], the transaction may have committed. Usually the coordinator has not
+    ///   responded within [`crate::Builder::retry_for`], and the commit goes on in the background.
     /// - After any other error the transaction never commits: a record or a call has failed, its timeout has passed, or
     ///   the producer was fenced.
     ///
@@ -255,7 +263,7 @@ impl Transaction<'_> {
         self.ended().await
     }
 
-    async fn ended(self) -> Result<(), Error> {
+    async fn ended/*>wait_for_outcome*/(self) -> Result<(), Error> {
         self.owner.settle().await
     }
 }
@@ -266,14 +274,16 @@ impl Drop for Transaction<'_> {
     }
 }
 
-/// A call without whose success the transaction must not commit.
-struct Step<'a>(&'a Shared);
+/// A guard that fails the transaction unless the guarded call completes successfully.
+struct Step/*>FailOnDrop*/<'a>(&'a Shared);
 
 impl Step<'_> {
+    /// Awaits `work`, and fails the transaction if it returns an error.
     async fn run<T>(self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let done = work.await.inspect_err(|error| self.0.fail(error));
+        let result = work.await.inspect_err(|error| self.0.fail(error));
+        // The call was not cancelled, so disarm the guard.
         std::mem::forget(self);
-        done
+        result
     }
 }
 

@@ -1,4 +1,4 @@
-//! A producer's hold on its transactional id, and its requests to coordinators.
+//! A producer's ownership of its transactional id, and its requests to coordinators.
 
 use std::time::Duration;
 
@@ -17,26 +17,30 @@ use crate::options::UNKNOWN_TOPIC_TRIES;
 use crate::reply::Reply;
 use crate::{Client, Error, GroupOffsets, Kind};
 
-/// Markers are written, and a member gets its next epoch, within moments.
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The longest pause between attempts at a coordinator. It is short, because markers are written,
+/// and a member gets its next epoch, within moments.
+const PAUSE_MAX/*>RETRY_PAUSE_MAX*/: Duration = Duration::from_millis(100);
 
+/// The way in which a transaction is to end.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) enum End {
+pub(super) enum End/*>EndDecision*/ {
     Commit,
     Abort,
 }
 
+/// A producer's transactional id, with its current epoch and its transaction coordinator.
 #[derive(Clone)]
-pub(super) struct Session {
+pub(super) struct Session/*>TransactionSession*/ {
     pub client: Client,
-    pub id: String,
-    /// Of the open transaction, or of the next one.
+    pub id/*>transactional_id*/: String,
+    /// The producer id and epoch of the open transaction, or of the next one.
     pub identity: Identity,
     coordinator: Coordinator,
 }
 
 impl Session {
-    /// Takes the id from whoever has it.
+    /// Sends InitTransactions, with retries. That takes over the transactional id, and fences its
+    /// previous producer.
     pub(super) async fn start(client: Client, id: String, timeout_ms: u32) -> Result<Self, Error> {
         let coordinator = Coordinator::of_transaction(&client, &id);
         let request = InitTransactionsRequest {
@@ -44,7 +48,7 @@ impl Session {
             timeout_ms,
             current: None,
         };
-        let read = |reply: &Reply| -> Result<Identity, Error> {
+        let decode = |reply: &Reply| -> Result<Identity, Error> {
             let response = reply.meta.read::<InitTransactionsResponse>()?;
             let code = response.error.to_native();
             check(code, reason(code), || {
@@ -52,11 +56,11 @@ impl Session {
             })?;
             Ok(identity_of(&response.producer))
         };
-        let mut tries = Tries::new(&client);
+        let mut backoff = Tries::new(&client);
         let identity = loop {
-            match coordinator.call(&request, Duration::ZERO, read).await {
+            match coordinator.call(&request, Duration::ZERO, decode).await {
                 Ok(identity) => break identity,
-                Err(error) => tries.again(error).await?,
+                Err(error) => backoff.again(error).await?,
             }
         };
         tracing::info!(transactional_id = %id, ?identity, "took a transactional id");
@@ -68,7 +72,8 @@ impl Session {
         })
     }
 
-    fn producer(&self) -> Producer {
+    /// Returns the producer id and epoch in the form that requests carry.
+    fn producer/*>wire_identity*/(&self) -> Producer {
         Producer {
             id: self.identity.id.0,
             epoch: self.identity.epoch.0,
@@ -81,7 +86,7 @@ impl Session {
         group: &Coordinator,
         offsets: &GroupOffsets,
     ) -> Result<(), Error> {
-        let mut tries = Tries::new(&self.client);
+        let mut backoff = Tries::new(&self.client);
         loop {
             let request = TxnOffsetCommitRequest {
                 transactional_id: self.id.clone(),
@@ -89,22 +94,23 @@ impl Session {
                 offsets: offsets.request()?,
             };
             let count = request.offsets.parts.len();
-            let read = |reply: &Reply| check_offsets(reply, offsets.group(), count);
-            match group.call(&request, Duration::ZERO, read).await {
+            let decode = |reply: &Reply| check_offsets(reply, offsets.group(), count);
+            match group.call(&request, Duration::ZERO, decode).await {
                 Ok(()) => return Ok(()),
-                Err(error) => tries.again(error).await?,
+                Err(error) => backoff.again(error).await?,
             }
         }
     }
 
-    /// One try, which may be repeated. Returns the next transaction's identity: another id once the epochs are used up.
-    pub(super) async fn end(&self, end: End) -> Result<Identity, Error> {
+    /// Sends one EndTransaction request, which is safe to repeat. Returns the next transaction's
+    /// identity, which has a new producer id once the epochs are used up.
+    pub(super) async fn end/*>try_end*/(&self, end: End) -> Result<Identity, Error> {
         let request = EndTransactionRequest {
             transactional_id: self.id.clone(),
             producer: self.producer(),
             commit: end == End::Commit,
         };
-        let read = |reply: &Reply| -> Result<Identity, Error> {
+        let decode = |reply: &Reply| -> Result<Identity, Error> {
             let response = reply.meta.read::<EndTransactionResponse>()?;
             let code = response.error.to_native();
             check(code, reason(code), || {
@@ -112,18 +118,19 @@ impl Session {
             })?;
             Ok(identity_of(&response.producer))
         };
-        self.coordinator.call(&request, Duration::ZERO, read).await
+        self.coordinator.call(&request, Duration::ZERO, decode).await
     }
 }
 
-fn identity_of(producer: &ArchivedProducer) -> Identity {
+fn identity_of/*>decode_identity*/(producer: &ArchivedProducer) -> Identity {
     Identity {
         id: ProducerId(producer.id.to_native()),
         epoch: ProducerEpoch(producer.epoch.to_native()),
     }
 }
 
-fn reason(code: i16) -> &'static str {
+/// Returns an explanation for a transaction coordinator's error code, or an empty string.
+fn reason/*>explain_code*/(code: i16) -> &'static str {
     match ErrorCode(code) {
         ErrorCode::PRODUCER_FENCED => "another producer has taken the id",
         ErrorCode::INVALID_PRODUCER_ID_MAPPING => "the id has expired, or another producer has it",
@@ -132,7 +139,8 @@ fn reason(code: i16) -> &'static str {
     }
 }
 
-fn check_offsets(reply: &Reply, group: &str, count: usize) -> Result<(), Error> {
+/// Checks that a TxnOffsetCommit response accepts all `count` offsets.
+fn check_offsets/*>check_offsets_response*/(reply: &Reply, group: &str, count: usize) -> Result<(), Error> {
     let response = &reply.meta.read::<TxnOffsetCommitResponse>()?.offsets;
     for code in std::iter::once(&response.error).chain(response.parts.iter()) {
         check(code.to_native(), "", || {
@@ -140,17 +148,18 @@ fn check_offsets(reply: &Reply, group: &str, count: usize) -> Result<(), Error> 
         })?;
     }
     if response.parts.len() != count {
-        let context = "a TxnOffsetCommit was answered for other partitions";
+        let context = "the TxnOffsetCommit response doesn't match the requested partitions";
         return Err(Error::new(Kind::Protocol, context));
     }
     Ok(())
 }
 
-/// The tries of one request.
-struct Tries(Backoff);
+/// The retry state of one request to a coordinator.
+struct Tries/*>CoordinatorBackoff*/(Backoff);
 
-/// An old epoch of a member may pass here, because the next request has the present one.
-struct Failed(Error);
+/// An error for which a stale member epoch also counts as retriable, because the next request
+/// carries the current epoch.
+struct Failed/*>CoordinatorFailure*/(Error);
 
 impl Tries {
     fn new(client: &Client) -> Self {
@@ -160,11 +169,12 @@ impl Tries {
         Self(Backoff::new(pauses, options.retry_for).unknown_topic_tries(UNKNOWN_TOPIC_TRIES))
     }
 
-    async fn again(&mut self, error: Error) -> Result<(), Error> {
-        let note = |Failed(error): Failed, pause: Duration| {
-            tracing::debug!(%error, ?pause, "asking the coordinator again");
+    /// Sleeps before the next attempt, or returns `error` if it is not to be retried.
+    async fn again/*>wait_before_retry*/(&mut self, error: Error) -> Result<(), Error> {
+        let log_retry = |Failed(error): Failed, pause: Duration| {
+            tracing::debug!(%error, ?pause, "retrying a request to the coordinator");
         };
-        let waited = self.0.again(Failed(error), note).await;
+        let waited = self.0.again(Failed(error), log_retry).await;
         waited.map_err(|failed| failed.0)
     }
 }
@@ -189,7 +199,8 @@ mod tests {
 
     use super::*;
 
-    /// Of an answer to two offsets. An error says whether they are sent again.
+    /// Checks a response to a request with two offsets. The error is whether they would be sent
+    /// again.
     fn outcome(error: ErrorCode, parts: &[ErrorCode]) -> Result<(), bool> {
         let offsets = OffsetCommitResponse {
             error: error.0,

@@ -1,4 +1,4 @@
-//! Transactions against a broker that loses answers.
+//! Tests transactions against a fake broker that loses responses.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn start(retry_for: Duration) -> (Fake, TransactionalProducer) {
     (fake, producer.transactional("id").build().await.unwrap())
 }
 
-/// With one record, which is acknowledged.
+/// Begins a transaction with one acknowledged record.
 async fn begin(producer: &mut TransactionalProducer) -> Transaction<'_> {
     let mut transaction = soon(producer.begin()).await.unwrap();
     let ack = transaction.send(Record::new("v")).await.unwrap();
@@ -33,21 +33,23 @@ async fn commit(producer: &mut TransactionalProducer) -> Result<(), Error> {
     soon(begin(producer).await.commit()).await
 }
 
+/// Returns for each ended transaction whether it committed.
 fn ended(fake: &Fake) -> Vec<bool> {
     lock(&fake.state).transactions.ended.clone()
 }
 
-/// Id, epoch and sequence of each batch.
-fn numbers(fake: &Fake) -> Vec<(i64, i16, i32)> {
-    let of = |batch: &Bytes| {
-        let it = BatchHeader::parse(batch).unwrap();
-        assert!(it.attributes.is_transactional());
-        (it.producer_id.0, it.producer_epoch.0, it.base_sequence)
+/// Returns the producer id, epoch and sequence of each written batch.
+fn numbers/*>batch_stamps*/(fake: &Fake) -> Vec<(i64, i16, i32)> {
+    let stamp = |batch: &Bytes| {
+        let header = BatchHeader::parse(batch).unwrap();
+        assert!(header.attributes.is_transactional());
+        (header.producer_id.0, header.producer_epoch.0, header.base_sequence)
     };
-    fake.batches(0).iter().map(of).collect()
+    fake.batches(0).iter().map(stamp).collect()
 }
 
-fn verdict(result: Result<(), Error>) -> &'static str {
+/// Returns a name for the outcome of a commit.
+fn verdict/*>classify*/(result: Result<(), Error>) -> &'static str {
     if let Err(error) = &result {
         assert!(!(error.is_outcome_unknown() && error.is_retriable()));
     }
@@ -128,8 +130,8 @@ async fn an_abort_awaits_no_batch_and_leaves_none_to_the_next_transaction() {
 }
 
 #[tokio::test]
-async fn a_commit_without_an_answer_is_unknown_until_the_coordinator_says() {
-    for (fate, expected) in [
+async fn a_commit_without_an_answer_is_unknown_until_the_coordinator_says/*>a_commit_is_unknown_until_the_coordinator_responds*/() {
+    for (fault, expected) in [
         (Fate::Unanswered, "committed"),
         (Fate::Lost, "committed"),
         (Fate::Lost, "aborted"),
@@ -137,12 +139,12 @@ async fn a_commit_without_an_answer_is_unknown_until_the_coordinator_says() {
     ] {
         let (fake, mut producer) = start(Duration::from_millis(10)).await;
         fake.change(|state| {
-            state.transactions.fates = [fate].into();
+            state.transactions.fates = [fault].into();
             state.transactions.is_loading = true;
         });
         assert_eq!(verdict(commit(&mut producer).await), "unknown");
-        let mut found = verdict(soon(producer.begin()).await.map(drop));
-        assert_eq!(found, "unknown");
+        let mut outcome = verdict(soon(producer.begin()).await.map(drop));
+        assert_eq!(outcome, "unknown");
         fake.change(|state| {
             state.transactions.is_loading = false;
             match expected {
@@ -151,17 +153,17 @@ async fn a_commit_without_an_answer_is_unknown_until_the_coordinator_says() {
                 _ => state.transactions.fence(),
             }
         });
-        while found == "unknown" {
-            found = verdict(soon(producer.settle()).await);
+        while outcome == "unknown" {
+            outcome = verdict(soon(producer.settle()).await);
         }
-        assert_eq!(found, expected);
+        assert_eq!(outcome, expected);
         assert_eq!(ended(&fake), [expected != "aborted"]);
-        assert_eq!(producer.begin().await.is_err(), found.contains("fatal"));
+        assert_eq!(producer.begin().await.is_err(), outcome.contains("fatal"));
     }
 }
 
 #[tokio::test]
-async fn a_cancelled_commit_goes_on_and_the_next_begin_tells_its_failure() {
+async fn a_cancelled_commit_goes_on_and_the_next_begin_tells_its_failure/*>a_cancelled_commit_goes_on_and_the_next_begin_returns_its_failure*/() {
     let (fake, mut producer) = start(DAY).await;
     drop(begin(&mut producer).await.commit());
     fake.until(|state| state.transactions.ended == [true]).await;
@@ -177,7 +179,7 @@ async fn a_cancelled_commit_goes_on_and_the_next_begin_tells_its_failure() {
 }
 
 #[tokio::test]
-async fn wrong_settings_and_an_old_leader_are_told() {
+async fn wrong_settings_and_an_old_leader_are_told/*>wrong_settings_and_an_old_leader_are_reported*/() {
     let fake = Fake::start(1, 1).await;
     let client = fake.client().await;
     let plain = || client.producer(TOPIC);
