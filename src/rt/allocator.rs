@@ -1,4 +1,4 @@
-//! The process's allocator, mimalloc, and how it gives memory back.
+//! The process's allocator, mimalloc, and the delay after which it returns memory to the system.
 
 #![allow(unsafe_code)]
 
@@ -11,19 +11,22 @@ use libmimalloc_sys::{
     mi_realloc_aligned, mi_zalloc_aligned,
 };
 
-/// `mi_option_purge_delay` of mimalloc 3, and what it is if nobody has set it.
-const PURGE_DELAY: c_int = 15;
-const PURGE_DELAY_MS: c_long = 1000;
+/// The number of the option `mi_option_purge_delay` in mimalloc 3.
+const PURGE_DELAY/*>PURGE_DELAY_OPTION*/: c_int = 15;
+/// The value of mimalloc's purge delay if nothing has set it.
+const PURGE_DELAY_MS/*>DEFAULT_PURGE_DELAY_MS*/: c_long = 1000;
 
-/// mimalloc. Its own crate asks for an alignment each time, which takes twice the instructions of a plain allocation.
+/// The global allocator, a thin wrapper of mimalloc. The `mimalloc` crate requests an alignment for
+/// every allocation, which takes twice the instructions of a plain one.
 pub struct Allocator;
 
-// SAFETY: each call has the contract of its counterpart in mimalloc, all of whose blocks are aligned to a word.
+// SAFETY: each call has the contract of its counterpart in mimalloc, all of whose blocks are
+// aligned to a word.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if layout.align() <= align_of::<usize>() {
-            // SAFETY: any size may be asked for.
+            // SAFETY: any size may be requested.
             unsafe { mi_malloc(layout.size()) }.cast()
         } else {
             // SAFETY: a layout's alignment is a power of two.
@@ -50,17 +53,20 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Freed memory goes back to the system after so long, rather than after a second: what a load uses
-/// again and again is not cleared by the kernel each time. False, and nothing is changed, if it was
-/// set already, such as by `MIMALLOC_PURGE_DELAY` in the environment.
-pub fn keep_freed_memory(delay: Duration) -> bool {
+/// Sets how long the allocator keeps freed memory before it returns it to the system. The default
+/// is one second. With a longer delay, the kernel doesn't have to zero memory that a workload keeps
+/// reusing.
+///
+/// Returns false and changes nothing if the delay is already set, for example by
+/// `MIMALLOC_PURGE_DELAY` in the environment.
+pub fn keep_freed_memory/*>set_memory_purge_delay*/(delay: Duration) -> bool {
     let Ok(delay) = c_long::try_from(delay.as_millis()) else {
         return false;
     };
-    // SAFETY: reads a number. One that mimalloc does not know is answered with 0.
+    // SAFETY: only reads an option. mimalloc returns 0 for an unknown one.
     let is_default = unsafe { mi_option_get(PURGE_DELAY) } == PURGE_DELAY_MS;
     if is_default {
-        // SAFETY: writes a number that mimalloc reads at every purge; any value is right.
+        // SAFETY: writes a number that mimalloc reads at every purge. Any value is valid.
         unsafe { mi_option_set_default(PURGE_DELAY, delay) };
     }
     is_default
@@ -72,10 +78,10 @@ mod tests {
 
     #[test]
     fn the_number_is_the_purge_delay() {
-        let ten = Duration::from_secs(10);
-        assert!(keep_freed_memory(ten), "another option, or another default");
+        let delay = Duration::from_secs(10);
+        assert!(keep_freed_memory(delay), "another option, or another default");
         // SAFETY: reads a number.
         assert_eq!(unsafe { mi_option_get(PURGE_DELAY) }, 10_000);
-        assert!(!keep_freed_memory(ten));
+        assert!(!keep_freed_memory(delay));
     }
 }

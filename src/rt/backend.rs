@@ -1,7 +1,9 @@
-//! What stands behind the handles: the traits that the three runtimes, the simulator and test doubles implement.
+//! The traits behind the handles, which the three runtimes, the simulator and test doubles
+//! implement.
 //!
-//! Each method has the contract of the method of that name on [`Runtime`](crate::Runtime), [`File`](crate::File) or
-//! [`Listener`](crate::Listener). No product code above this crate is generic over these traits.
+//! Each method has the contract of the method of that name on [`Runtime`](crate::Runtime),
+//! [`File`](crate::File) or [`Listener`](crate::Listener). No product code above this crate is
+//! generic over these traits.
 
 use std::future::Future;
 use std::io;
@@ -13,22 +15,27 @@ use corelog_base::{CoreId, Monotonic, TimestampMs};
 
 use crate::{AlignedBuf, BoxFuture, DirEntry, OpenMode, Space, Stream};
 
-/// A future that owns all that it works on.
+/// A boxed future that borrows nothing.
 pub type Boxed<T> = BoxFuture<'static, T>;
 
-/// Stands behind a [`Runtime`](crate::Runtime).
+/// An implementation of [`Runtime`](crate::Runtime): one core's tasks, timers, files and sockets.
 pub trait RuntimeBackend: Clone + 'static {
     type File: FileBackend;
     type Listener: ListenerBackend;
     type Stream: Stream;
 
+    /// Returns the id of this core.
     fn core(&self) -> CoreId;
     fn now(&self) -> Monotonic;
+    /// Returns the wall-clock time.
     fn wall(&self) -> TimestampMs;
-    fn busy(&self) -> Duration {
+    /// Returns how long this core has worked since its start, without idle time.
+    fn busy/*>busy_time*/(&self) -> Duration {
         Duration::ZERO
     }
+    /// Returns a number from the core's seeded generator.
     fn random(&self) -> u64;
+    /// Fills `bytes` with unpredictable random bytes.
     fn secret_random(&self, bytes: &mut [u8]) {
         corelog_base::fill_with_entropy(bytes);
     }
@@ -37,6 +44,7 @@ pub trait RuntimeBackend: Clone + 'static {
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
     fn yield_now(&self) -> impl Future<Output = ()> + 'static;
 
+    /// Opens a file for direct I/O.
     fn open(
         &self,
         path: &Path,
@@ -48,18 +56,23 @@ pub trait RuntimeBackend: Clone + 'static {
     fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static;
     fn read_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static;
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static;
+    /// Reads a whole small file through the page cache.
     fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static;
+    /// Replaces a small file atomically and durably.
     fn write_small(
         &self,
         path: &Path,
         bytes: Vec<u8>,
     ) -> impl Future<Output = io::Result<()>> + 'static;
+    /// Returns the size and free space of the file system that contains `path`.
     fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static;
 
+    /// Runs CPU-heavy work on another thread.
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static;
+    /// Runs a step of a TLS handshake or a password check on the crypto thread.
     fn crypto<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -67,12 +80,15 @@ pub trait RuntimeBackend: Clone + 'static {
         crate::crypto_thread::on_crypto_thread(work)
     }
 
+    /// Resolves a host name to its IP addresses.
     fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
         crate::network::resolve(host)
     }
-    fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {
-        crate::network::source_address(to)
+    /// Returns the local address from which this machine reaches `destination`.
+    fn source_address(&self, destination: IpAddr) -> io::Result<IpAddr> {
+        crate::network::source_address(destination)
     }
+    /// Whether `address` belongs to this machine.
     fn has_address(&self, address: IpAddr) -> bool {
         crate::network::has_address(address)
     }
@@ -86,24 +102,28 @@ pub trait RuntimeBackend: Clone + 'static {
     ) -> impl Future<Output = io::Result<Self::Stream>> + 'static;
 }
 
-/// Stands behind a [`File`](crate::File).
+/// An implementation of [`File`](crate::File): a file that is open for direct I/O.
 pub trait FileBackend: Clone + 'static {
+    /// Returns the required alignment of positions and lengths, in bytes.
     fn alignment(&self) -> u32;
-    /// See [`crate::File::is_unlinked`]. False is always safe.
+    /// Whether the file is known to have no name left. Returning false is always safe.
     fn is_unlinked(&self) -> bool {
         false
     }
+    /// Returns the length of the file.
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static;
     fn read(
         &self,
         buf: AlignedBuf,
         position: u64,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> + 'static;
+    /// Writes all of `buf` at `position`, without a flush.
     fn write(
         &self,
         buf: AlignedBuf,
         position: u64,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + 'static;
+    /// Writes all of `buf` at `position`, and makes these bytes durable.
     fn commit(
         &self,
         buf: AlignedBuf,
@@ -114,7 +134,7 @@ pub trait FileBackend: Clone + 'static {
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static;
 }
 
-/// Stands behind a [`Listener`](crate::Listener).
+/// An implementation of [`Listener`](crate::Listener): a listening TCP socket.
 pub trait ListenerBackend: 'static {
     type Stream: Stream;
 

@@ -1,4 +1,5 @@
-//! A thread for what may block without a limit: opening, renaming, folders. Each core has its own.
+//! A thread for calls that may block indefinitely, such as opening or renaming files. Each core has
+//! its own.
 
 use std::future::Future;
 use std::io;
@@ -6,21 +7,21 @@ use std::thread::JoinHandle;
 
 use flume::{Sender, TrySendError};
 
-/// None ends the thread.
-type Job = Option<Box<dyn FnOnce() + Send>>;
+/// A closure for the blocking thread to run. `None` stops the thread.
+type Job/*>BlockingJob*/ = Option<Box<dyn FnOnce() + Send>>;
 
-/// Once so many jobs wait for the thread, who brings another waits for room.
-const JOBS_MAX: usize = 16 * 1024;
+/// The capacity of the thread's queue. When it is full, the futures of further jobs wait.
+const JOBS_MAX/*>QUEUED_JOBS_MAX*/: usize = 16 * 1024;
 
-/// The thread and the way to it. Dropping it lets the thread finish what it was given.
-pub(crate) struct Blocking {
+/// A thread that runs blocking jobs in order. Dropping the handle waits for the queued jobs.
+pub(crate) struct Blocking/*>BlockingThread*/ {
     jobs: Sender<Job>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Blocking {
-    /// Starts the thread; before the caller is pinned, for a thread inherits the CPUs of the one
-    /// that makes it.
+    /// Starts the thread. Call this before the caller is pinned, because a thread inherits the CPU
+    /// affinity of its creator.
     pub(crate) fn start() -> io::Result<Self> {
         let (jobs, queue) = flume::bounded::<Job>(JOBS_MAX);
         let thread = std::thread::Builder::new()
@@ -36,8 +37,8 @@ impl Blocking {
         })
     }
 
-    /// Runs `work` there, after everything that was given before. Dropping the future abandons
-    /// the result; the work is done all the same, unless it still waits for room.
+    /// Runs `work` on the thread, after all earlier jobs. Dropping the future discards the result.
+    /// The work still runs, unless it was waiting for space in the queue.
     ///
     /// # Errors
     /// `NotConnected` if the thread ends first.
@@ -46,20 +47,20 @@ impl Blocking {
         T: Send + 'static,
         W: FnOnce() -> io::Result<T> + Send + 'static,
     {
-        let (done, result) = flume::bounded(1);
+        let (result_sender, result) = flume::bounded(1);
         let job: Job = Some(Box::new(move || {
-            // Nobody may be left to hear it.
-            let _ = done.send(work());
+            // The future may have been dropped.
+            let _ = result_sender.send(work());
         }));
-        let waits = match self.jobs.try_send(job) {
+        let pending_send = match self.jobs.try_send(job) {
             Err(TrySendError::Full(job)) => Some(self.jobs.clone().into_send_async(job)),
-            // A job that is not taken drops its sender, which the result says.
+            // A rejected job drops its sender, which the receiver reports below.
             Ok(()) | Err(TrySendError::Disconnected(_)) => None,
         };
         let result = result.into_recv_async();
         async move {
-            if let Some(room) = waits {
-                let _ = room.await;
+            if let Some(send) = pending_send {
+                let _ = send.await;
             }
             match result.await {
                 Ok(result) => result,
@@ -74,12 +75,12 @@ impl Blocking {
 
 impl Drop for Blocking {
     fn drop(&mut self) {
-        // Refused only if the thread has ended by a panic.
+        // This fails only if the thread has panicked.
         let _ = self.jobs.send(None);
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread for cold file work panicked");
+            tracing::error!("the thread for blocking file operations panicked");
         }
     }
 }
@@ -103,44 +104,45 @@ mod tests {
         assert_eq!(rx.try_iter().collect::<Vec<_>>(), [0, 1, 2]);
     }
 
-    /// One job that holds the thread until what comes first is dropped, and more than fit behind it.
-    fn fill(
+    /// Blocks the thread until the returned sender is dropped, and submits more jobs than the queue
+    /// holds.
+    fn fill/*>overfill_queue*/(
         blocking: &Blocking,
     ) -> (
         mpsc::Sender<()>,
         impl Future<Output = io::Result<bool>> + use<>,
         Vec<impl Future<Output = io::Result<()>> + use<>>,
     ) {
-        let (release, hold) = mpsc::channel::<()>();
-        let held = blocking.run(move || Ok(hold.recv().is_err()));
+        let (release, released) = mpsc::channel::<()>();
+        let blocker = blocking.run(move || Ok(released.recv().is_err()));
         let queued = (0..=JOBS_MAX).map(|_| blocking.run(|| Ok(())));
-        (release, held, queued.collect())
+        (release, blocker, queued.collect())
     }
 
     #[test]
-    fn who_finds_the_queue_full_waits() {
+    fn a_job_waits_while_the_queue_is_full() {
         let blocking = Blocking::start().unwrap();
-        let (release, held, queued) = fill(&blocking);
+        let (release, blocker, queued) = fill(&blocking);
         let mut last = Box::pin(blocking.run(|| Ok(7)));
         assert!(block_on(poll_once(&mut last)).is_none());
         drop(release);
         assert_eq!(block_on(last).unwrap(), 7);
-        assert!(block_on(held).unwrap());
+        assert!(block_on(blocker).unwrap());
         for job in queued {
             block_on(job).unwrap();
         }
     }
 
     #[test]
-    fn who_waits_for_room_when_the_thread_ends_hears_so() {
+    fn a_job_that_waits_for_the_queue_fails_when_the_thread_ends() {
         let blocking = Blocking::start().unwrap();
-        let (release, held, queued) = fill(&blocking);
+        let (release, blocker, queued) = fill(&blocking);
         let last = blocking.run(|| Ok(7));
         drop(release);
         drop(blocking);
         let error = block_on(last).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotConnected);
-        assert!(block_on(held).unwrap());
+        assert!(block_on(blocker).unwrap());
         drop(queued);
     }
 }

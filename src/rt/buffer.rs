@@ -1,4 +1,4 @@
-//! Memory for direct I/O: aligned to 4096, owned, and handed on as `Bytes` without a copy.
+//! Buffers for direct I/O: aligned to 4096 bytes, owned, and convertible to `Bytes` without a copy.
 
 #![allow(unsafe_code)]
 
@@ -8,12 +8,12 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 
-/// An aligned buffer: `len` bytes in use of a fixed capacity.
+/// A byte buffer of fixed capacity, whose memory is aligned for direct I/O.
 pub struct AlignedBuf {
     start: NonNull<u8>,
     capacity: usize,
     len: usize,
-    /// So many bytes from the start were written at some time, by whomever.
+    /// The number of leading bytes that have ever been written. `len` never exceeds it.
     initialised: usize,
 }
 
@@ -26,7 +26,7 @@ impl AlignedBuf {
     /// The alignment of every buffer in memory, in bytes.
     pub const ALIGNMENT: usize = 4096;
 
-    /// A zeroed buffer with length 0; the capacity is rounded up to the alignment.
+    /// Allocates a zeroed buffer of length 0. The capacity is rounded up to the alignment.
     ///
     /// # Panics
     /// If `capacity` is 0.
@@ -37,17 +37,17 @@ impl AlignedBuf {
         buf
     }
 
-    /// A buffer with length 0 to read a file into, or to append to: nobody clears what will be
-    /// overwritten. The capacity is rounded up to the alignment.
+    /// Allocates a buffer of length 0 without zeroing it, for a read or for appends. The capacity
+    /// is rounded up to the alignment.
     ///
     /// # Panics
     /// If `capacity` is 0.
-    pub fn uncleared(capacity: usize) -> Self {
+    pub fn uncleared/*>uninitialised*/(capacity: usize) -> Self {
         // SAFETY: the layout has a size above zero.
         Self::allocate(capacity, |layout| unsafe { alloc(layout) })
     }
 
-    /// Nothing in it counts as initialised.
+    /// Allocates an empty buffer with the given function. None of its bytes counts as initialised.
     fn allocate(capacity: usize, allocate: impl FnOnce(Layout) -> *mut u8) -> Self {
         assert!(capacity > 0);
         let capacity = capacity.next_multiple_of(Self::ALIGNMENT);
@@ -71,19 +71,21 @@ impl AlignedBuf {
         self.capacity
     }
 
-    /// Sets how many bytes are in use. Bytes never written are zero or left from earlier use.
+    /// Sets the length. Bytes that this exposes are zero, or left from earlier use.
     ///
     /// # Panics
-    /// If `len` exceeds the capacity, or what was ever written of a buffer that is [`Self::uncleared`].
+    /// If `len` exceeds the capacity, or the bytes ever written to a buffer from
+    /// [`Self::uncleared`].
     pub fn set_len(&mut self, len: usize) {
         assert!(len <= self.initialised);
         self.len = len;
     }
 
-    /// Sets how many bytes are in use, of which somebody else has written all.
+    /// Sets the length after the bytes were written through a raw pointer, for example by the
+    /// kernel.
     ///
     /// # Safety
-    /// So many bytes from the start on are initialised.
+    /// The first `len` bytes must be initialised.
     ///
     /// # Panics
     /// If `len` exceeds the capacity.
@@ -93,37 +95,37 @@ impl AlignedBuf {
         self.len = len;
     }
 
-    /// Appends.
+    /// Appends `bytes`. The buffer never grows.
     ///
     /// # Panics
     /// If the bytes do not fit.
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
-        let from = self.len;
-        assert!(bytes.len() <= self.capacity - from);
-        // SAFETY: there is room for them behind `len`, and nobody else refers to this memory.
+        let old_len = self.len;
+        assert!(bytes.len() <= self.capacity - old_len);
+        // SAFETY: the bytes fit after `len`, as asserted, and nothing else refers to this memory.
         unsafe {
-            let place = self.start.as_ptr().add(from);
-            place.copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
-            self.set_filled(from + bytes.len());
+            let destination = self.start.as_ptr().add(old_len);
+            destination.copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
+            self.set_filled(old_len + bytes.len());
         }
     }
 
-    /// Appends zeros until the length is a multiple of `unit`.
-    pub fn pad_to(&mut self, unit: usize) {
-        self.extend_zeros(self.len.next_multiple_of(unit) - self.len);
+    /// Appends zeros until the length is a multiple of `block_bytes`.
+    pub fn pad_to(&mut self, block_bytes: usize) {
+        self.extend_zeros(self.len.next_multiple_of(block_bytes) - self.len);
     }
 
-    /// Appends so many zeros.
+    /// Appends `count` zeros.
     ///
     /// # Panics
     /// If they do not fit.
     pub fn extend_zeros(&mut self, count: usize) {
-        let from = self.len;
-        assert!(count <= self.capacity - from);
-        // SAFETY: there is room for them behind `len`, and nobody else refers to this memory.
+        let old_len = self.len;
+        assert!(count <= self.capacity - old_len);
+        // SAFETY: the zeros fit after `len`, as asserted, and nothing else refers to this memory.
         unsafe {
-            self.start.as_ptr().add(from).write_bytes(0, count);
-            self.set_filled(from + count);
+            self.start.as_ptr().add(old_len).write_bytes(0, count);
+            self.set_filled(old_len + count);
         }
     }
 
@@ -131,6 +133,7 @@ impl AlignedBuf {
         self.start.as_ptr()
     }
 
+    /// Converts the buffer to `Bytes` without a copy. Its whole capacity stays allocated.
     pub fn into_bytes(self) -> Bytes {
         Bytes::from_owner(self)
     }
@@ -159,7 +162,7 @@ impl AsRef<[u8]> for AlignedBuf {
 
 impl Drop for AlignedBuf {
     fn drop(&mut self) {
-        // SAFETY: allocated in `with_capacity` with this layout, freed once.
+        // SAFETY: `allocate` has used this layout, and the memory is freed once.
         unsafe { dealloc(self.start.as_ptr(), Self::layout(self.capacity)) }
     }
 }
@@ -195,7 +198,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "initialised")]
-    fn and_nothing_else() {
+    fn uninitialised_bytes_cannot_be_exposed() {
         AlignedBuf::uncleared(5000).set_len(1);
     }
 }

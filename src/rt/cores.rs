@@ -1,4 +1,4 @@
-//! The threads of the cores: started together or not at all, watched, joined.
+//! Starts, monitors and joins the threads of the cores. Either all of them start, or none.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,49 +9,50 @@ use std::thread::JoinHandle;
 
 use corelog_base::CoreId;
 
-/// Stands for the housekeeping thread, which is no core.
+/// The pseudo core id of the housekeeping thread, which is not a core.
 pub const HOUSEKEEPING: CoreId = CoreId(u16::MAX);
 
-/// One core of this process.
+/// The id of a core to start, and the CPU to pin it to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CorePlan {
     pub core: CoreId,
-    /// The CPU that its thread is pinned to; None leaves it to the scheduler.
+    /// The CPU that the core's thread is pinned to. `None` leaves the choice to the kernel.
     pub cpu: Option<usize>,
 }
 
-/// How a core runs. The same for all runtimes.
+/// The settings of a core, which are the same for all runtimes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Options {
-    /// Never park: an idle core keeps polling, with a `sched_yield` in each idle turn. For hosts
-    /// that run nothing else.
+pub struct Options/*>RuntimeOptions*/ {
+    /// Whether an idle core keeps polling instead of parking, with a `sched_yield` in each idle
+    /// turn. Meant for hosts that run nothing else.
     pub spin: bool,
-    /// How a write is made durable. Glommio has only one way and does not look.
+    /// How a write is made durable. Glommio supports only one mode, and ignores this.
     pub commit: CommitMode,
 }
 
 /// How `File::commit` makes a write durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum CommitMode {
-    /// A write and an fdatasync behind it: linked in one submission, or in one job of a disk thread.
+    /// A write followed by an fdatasync, linked in one submission or run in one job of a disk
+    /// thread.
     #[default]
     LinkedFlush,
     /// One write with RWF_DSYNC.
     Dsync,
 }
 
-/// A counter for each core that moves with every turn of its loop, at least four times a second
-/// while the core is alive. A watchdog that sees one stand still reports the core.
+/// One counter per core, which increases with every turn of that core's loop. A live core turns at
+/// least four times per second, so a watchdog can report a core whose counter stops.
 #[derive(Clone)]
-pub struct Heartbeats(Arc<[(CoreId, Beat)]>);
+pub struct Heartbeats/*>CoreHeartbeats*/(Arc<[(CoreId, Beat)]>);
 
 impl Heartbeats {
-    /// None for a core that does not exist.
+    /// Returns the number of turns that a core has made, or `None` if the core doesn't exist.
     pub fn turns(&self, core: CoreId) -> Option<u64> {
         self.0
             .iter()
             .find(|(id, _)| *id == core)
-            .map(|(_, beat)| beat.turns.load(Ordering::Relaxed))
+            .map(|(_, counter)| counter.turns.load(Ordering::Relaxed))
     }
 
     pub fn cores(&self) -> impl Iterator<Item = CoreId> + '_ {
@@ -59,33 +60,33 @@ impl Heartbeats {
     }
 }
 
-/// Apart from its neighbours by two cache lines, so that no core slows another by counting.
+/// The number of turns of one core's loop. It is aligned to two cache lines to avoid false sharing.
 #[repr(align(128))]
 #[derive(Default)]
-struct Beat {
+struct Beat/*>TurnCounter*/ {
     turns: AtomicU64,
 }
 
-/// A core's own end of its heartbeat.
-pub(crate) struct Pulse {
-    beats: Heartbeats,
-    place: usize,
+/// The handle with which a core increments its own heartbeat counter.
+pub(crate) struct Pulse/*>HeartbeatWriter*/ {
+    beats/*>heartbeats*/: Heartbeats,
+    place/*>core_index*/: usize,
 }
 
 impl Pulse {
-    /// Called by the core alone, so that a load and a store are enough.
-    pub(crate) fn beat(&self) {
-        if let Some((_, beat)) = self.beats.0.get(self.place) {
-            let turns = beat.turns.load(Ordering::Relaxed);
-            beat.turns.store(turns.wrapping_add(1), Ordering::Relaxed);
+    /// Increments the core's counter. Only that core writes it, so a load and a store are enough.
+    pub(crate) fn beat/*>record_turn*/(&self) {
+        if let Some((_, counter)) = self.beats.0.get(self.place) {
+            let turns = counter.turns.load(Ordering::Relaxed);
+            counter.turns.store(turns.wrapping_add(1), Ordering::Relaxed);
         }
     }
 }
 
-/// Cores that run.
-pub struct Cores {
+/// The threads of the running cores.
+pub struct Cores/*>CoreThreads*/ {
     threads: Vec<JoinHandle<()>>,
-    beats: Heartbeats,
+    beats/*>heartbeats*/: Heartbeats,
 }
 
 impl Cores {
@@ -97,33 +98,37 @@ impl Cores {
         }
     }
 
-    /// The last turn of a core; see [`Heartbeats`].
+    /// Returns the number of turns that a core has made. See [`Heartbeats`].
     pub fn heartbeat(&self, core: CoreId) -> Option<u64> {
         self.beats.turns(core)
     }
 
-    /// A handle for a watchdog on another thread.
+    /// Returns the heartbeat counters of all cores, for a watchdog on another thread.
     pub fn heartbeats(&self) -> Heartbeats {
         self.beats.clone()
     }
 }
 
-/// What a core's thread uses to say whether it could be set up.
-pub(crate) struct Ready {
-    report: mpsc::Sender<io::Result<()>>,
-    go: mpsc::Receiver<()>,
+/// The barrier at which a core's thread reports the result of its setup, and waits for the others.
+pub(crate) struct Ready/*>StartBarrier*/ {
+    report/*>setup_result*/: mpsc::Sender<io::Result<()>>,
+    /// Receives a message once all cores are set up, and is closed if one has failed.
+    go/*>start_signal*/: mpsc::Receiver<()>,
 }
 
 impl Ready {
-    /// Reports and waits for the other cores. False if one of them failed: then nobody runs.
-    pub(crate) fn up(self) -> bool {
-        // A starter that is gone means the same as a refusal.
+    /// Reports a successful setup, and waits for the other cores. Returns false if one of them has
+    /// failed, in which case no core runs.
+    pub(crate) fn up/*>wait_for_all*/(self) -> bool {
+        // If the launching thread has given up, the receive below fails too.
         let _ = self.report.send(Ok(()));
+        // The launching thread collects results until all senders are dropped.
         drop(self.report);
         self.go.recv().is_ok()
     }
 
-    pub(crate) fn failed(self, error: io::Error) {
+    /// Reports that this core's setup has failed, so that no core runs.
+    pub(crate) fn failed/*>report_failure*/(self, error: io::Error) {
         let _ = self.report.send(Err(error));
     }
 }
@@ -132,65 +137,67 @@ impl Ready {
 /// [`Ready::failed`], and runs until its main future has ended.
 ///
 /// # Errors
-/// The first failure of a core; the other cores have ended again.
+/// The first failure of a core's setup. The other cores have exited by then.
 pub(crate) fn launch<B>(plans: Vec<CorePlan>, body: B) -> io::Result<Cores>
 where
     B: Fn(CorePlan, Ready, Pulse) + Send + Sync + 'static,
 {
     crate::crypto_thread::keep_off(plans.iter().filter_map(|plan| plan.cpu));
     let body = Arc::new(body);
-    let beats = Heartbeats(plans.iter().map(|p| (p.core, Beat::default())).collect());
+    let heartbeats = Heartbeats(plans.iter().map(|p| (p.core, Beat::default())).collect());
     let (report, reports) = mpsc::channel();
     let mut threads = Vec::new();
-    let mut gates = Vec::new();
-    for (place, plan) in plans.into_iter().enumerate() {
-        let (open, go) = mpsc::channel();
-        let ready = Ready {
+    let mut start_senders = Vec::new();
+    for (core_index, plan) in plans.into_iter().enumerate() {
+        let (start_sender, start_signal) = mpsc::channel();
+        let barrier = Ready {
             report: report.clone(),
-            go,
+            go: start_signal,
         };
-        let pulse = Pulse {
-            beats: beats.clone(),
-            place,
+        let heartbeat = Pulse {
+            beats: heartbeats.clone(),
+            place: core_index,
         };
         let body = Arc::clone(&body);
         let thread = std::thread::Builder::new()
             .name(format!("core-{}", plan.core))
             .spawn(move || {
-                let ended = catch_unwind(AssertUnwindSafe(|| body(plan, ready, pulse)));
+                let ended = catch_unwind(AssertUnwindSafe(|| body(plan, barrier, heartbeat)));
                 if ended.is_err() {
                     die(plan.core);
                 }
             })?;
         threads.push(thread);
-        gates.push(open);
+        start_senders.push(start_sender);
     }
     drop(report);
     let outcome: io::Result<Vec<()>> = reports.iter().collect();
     match outcome {
         Ok(_) => {
-            for gate in gates {
-                let _ = gate.send(());
+            for sender in start_senders {
+                let _ = sender.send(());
             }
-            Ok(Cores { threads, beats })
+            Ok(Cores { threads, beats: heartbeats })
         }
         Err(error) => {
-            drop(gates);
-            Cores { threads, beats }.join();
+            drop(start_senders);
+            Cores { threads, beats: heartbeats }.join();
             Err(error)
         }
     }
 }
 
-/// A panic that reaches the top of a core: a dead shard in a live process is the worst of all.
-pub(crate) fn die(core: CoreId) -> ! {
+/// Logs that a core has panicked, and aborts the process. A dead shard in a live process would be
+/// worse than a crash.
+pub(crate) fn die/*>abort_after_panic*/(core: CoreId) -> ! {
     tracing::error!(core = core.0, "a panic on a core ends the process");
     eprintln!("corelog: a panic on core {core} ends the process");
     std::process::abort();
 }
 
-/// Pins the calling thread. A refusal (a container's CPU set) costs speed, not correctness.
-pub(crate) fn pin(plan: CorePlan) {
+/// Pins the calling thread to the plan's CPU. A failure, as under a container's CPU set, only costs
+/// speed and is logged.
+pub(crate) fn pin/*>pin_current_thread*/(plan: CorePlan) {
     if let Some(cpu) = plan.cpu
         && !core_affinity::set_for_current(core_affinity::CoreId { id: cpu })
     {
@@ -217,27 +224,27 @@ mod tests {
 
     #[test]
     fn one_failure_keeps_every_core_from_running() {
-        let outcome = launch(plans(3), |plan, ready, _| {
+        let outcome = launch(plans(3), |plan, barrier, _| {
             if plan.core == CoreId(1) {
-                ready.failed(io::Error::other("no ring"));
+                barrier.failed(io::Error::other("no ring"));
             } else {
-                assert!(!ready.up());
+                assert!(!barrier.up());
             }
         });
         assert_eq!(outcome.err().unwrap().to_string(), "no ring");
     }
 
     #[test]
-    fn heartbeats_are_one_a_core() {
-        let cores = launch(plans(2), |plan, ready, pulse| {
-            assert!(ready.up());
-            (0..=plan.core.0).for_each(|_| pulse.beat());
+    fn each_core_has_its_own_heartbeat() {
+        let cores = launch(plans(2), |plan, barrier, heartbeat| {
+            assert!(barrier.up());
+            (0..=plan.core.0).for_each(|_| heartbeat.beat());
         })
         .unwrap();
-        let beats = cores.heartbeats();
+        let heartbeats = cores.heartbeats();
         cores.join();
-        assert_eq!(beats.turns(CoreId(0)), Some(1));
-        assert_eq!(beats.turns(CoreId(1)), Some(2));
-        assert_eq!(beats.turns(CoreId(2)), None);
+        assert_eq!(heartbeats.turns(CoreId(0)), Some(1));
+        assert_eq!(heartbeats.turns(CoreId(1)), Some(2));
+        assert_eq!(heartbeats.turns(CoreId(2)), None);
     }
 }

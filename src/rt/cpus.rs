@@ -1,7 +1,7 @@
 //! The CPUs of this process.
 
-/// The numbers of the CPUs that this process may run on, ascending. Empty if the kernel does not
-/// say: nothing is pinned then.
+/// Returns the numbers of the CPUs that this process may run on, ascending. The list is empty if
+/// the kernel doesn't report them, and then no thread is pinned.
 pub fn allowed_cpus() -> Vec<usize> {
     let mut cpus: Vec<usize> = core_affinity::get_core_ids()
         .unwrap_or_default()
@@ -12,9 +12,10 @@ pub fn allowed_cpus() -> Vec<usize> {
     cpus
 }
 
-/// How many CPUs' worth of time this process gets: the smaller of its affinity and of the quota of
-/// its cgroup (`cpu.max`), rounded down, at least 1. None if the kernel does not say.
-pub fn cpus_in_time() -> Option<usize> {
+/// Returns how many CPUs' worth of time this process gets, or `None` if the kernel doesn't report
+/// it. This is the smaller of its affinity and its cgroup's quota (`cpu.max`), rounded down, and at
+/// least 1.
+pub fn cpus_in_time/*>effective_cpu_count*/() -> Option<usize> {
     let count = std::thread::available_parallelism();
     count.ok().map(usize::from)
 }

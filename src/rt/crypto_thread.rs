@@ -1,25 +1,29 @@
-//! The thread for TLS handshakes and password checks, which anybody who can connect can ask for.
+//! The thread for TLS handshakes and password checks, which any client that can connect can
+//! trigger.
 //!
-//! It runs on a CPU without a core if there is one. Otherwise it shares a CPU with a core, and gives way: it has a low
-//! priority, and offers the CPU between jobs. So a core that wakes waits for one job at most.
+//! It runs on a CPU without a core if there is one. Otherwise it shares a CPU with a core. It has a
+//! low priority and yields between jobs, so a core that wakes up waits for one job at most.
 
 use std::io;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use crate::sys;
 
-/// Returns whether it has done its work, which it leaves out if nobody waits for it any more.
-type Job = Box<dyn FnOnce() -> bool + Send>;
+/// A closure for the crypto thread. It returns false if it has skipped its work because its future
+/// was dropped.
+type Job/*>CryptoJob*/ = Box<dyn FnOnce() -> bool + Send>;
 
-/// Jobs of all cores that may wait.
-const QUEUE_MAX: usize = 1024;
-/// Leaves the thread a tenth of a CPU whose core is busy. With less, nodes under load could not connect to each other.
-const NICE_STEPS: i32 = 10;
+/// The most jobs that may wait for the crypto thread, from all cores together.
+const QUEUE_MAX/*>QUEUED_JOBS_MAX*/: usize = 1024;
+/// The amount by which the thread's nice value is raised. It leaves the thread a tenth of a CPU
+/// whose core is busy. With less, nodes under load could not connect to each other.
+const NICE_STEPS/*>NICE_INCREMENT*/: i32 = 10;
 
-/// The CPUs that cores are pinned to, until the thread has seen them.
-static NEWLY_PINNED: Mutex<Option<Vec<usize>>> = Mutex::new(Some(Vec::new()));
+/// The CPUs that cores are pinned to. `None` once the thread has applied them to its affinity.
+static NEWLY_PINNED/*>CPUS_TO_AVOID*/: Mutex<Option<Vec<usize>>> = Mutex::new(Some(Vec::new()));
 
-/// If the thread can't be started, the queue is closed and every job is refused.
+/// The queue of the crypto thread, which starts on first use. If the thread can't be started, the
+/// queue is closed and every job is refused.
 static QUEUE: LazyLock<flume::Sender<Job>> = LazyLock::new(|| {
     let (sender, receiver) = flume::bounded::<Job>(QUEUE_MAX);
     let thread = std::thread::Builder::new().name("crypto".into());
@@ -29,39 +33,42 @@ static QUEUE: LazyLock<flume::Sender<Job>> = LazyLock::new(|| {
     sender
 });
 
-/// [`crate::Runtime::crypto`], for a thread without a runtime.
+/// Runs `work` on the crypto thread, like [`crate::Runtime::crypto`], but needs no runtime.
 ///
 /// # Errors
-/// `WouldBlock` if too much waits already: the work was not done.
+/// `WouldBlock` if the queue is full. The work is not run.
 pub fn on_crypto_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = io::Result<T>> + 'static {
     let (sender, receiver) = flume::bounded(1);
     let queued = QUEUE.try_send(Box::new(move || {
-        let awaited = !sender.is_disconnected();
-        if awaited {
+        let is_awaited = !sender.is_disconnected();
+        if is_awaited {
             sender.send(work()).ok();
         }
-        awaited
+        is_awaited
     }));
-    let full = "too many handshakes and logins are waiting";
-    let queued = queued.map_err(|_| io::Error::new(io::ErrorKind::WouldBlock, full));
+    let message = "too many handshakes and logins are waiting";
+    let queued = queued.map_err(|_| io::Error::new(io::ErrorKind::WouldBlock, message));
     async move {
         queued?;
         receiver.into_recv_async().await.map_err(io::Error::other)
     }
 }
 
-/// Says which CPUs the cores take. The thread may have started before them.
-pub(crate) fn keep_off(cpus: impl Iterator<Item = usize>) {
+/// Sets the CPUs of the cores, which the crypto thread avoids from its next job on. The thread may
+/// have started before the cores.
+pub(crate) fn keep_off/*>avoid_cpus*/(cpus: impl Iterator<Item = usize>) {
     *NEWLY_PINNED.lock().unwrap_or_else(PoisonError::into_inner) = Some(cpus.collect());
 }
 
-/// The thread starts with the one CPU of the core that has first asked for it. A refusal to change that, or the
-/// priority, costs only latency.
-fn work(jobs: &flume::Receiver<Job>) {
+/// Runs the crypto thread's loop.
+///
+/// The thread inherits the single CPU of the core that first used it. If it can't change its
+/// affinity or its priority, that only costs latency.
+fn work/*>run_jobs*/(jobs: &flume::Receiver<Job>) {
     if let Err(error) = sys::lower_priority(NICE_STEPS) {
-        tracing::debug!(%error, "the thread for handshakes keeps its priority");
+        tracing::debug!(%error, "cannot lower the priority of the thread for handshakes");
     }
     for job in jobs {
         let pinned = NEWLY_PINNED
@@ -69,10 +76,10 @@ fn work(jobs: &flume::Receiver<Job>) {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(Err(error)) = pinned.map(|cpus| sys::run_beside(&cpus)) {
-            tracing::debug!(%error, "the thread for handshakes keeps its CPUs");
+            tracing::debug!(%error, "cannot set the CPU affinity of the thread for handshakes");
         }
-        // A yield gives up a whole time slice. If cancelled jobs cost one each, the retries of handshakes that have timed
-        // out would keep the queue too long for any to succeed.
+        // A yield gives up a whole time slice. If cancelled jobs cost one each, the retries of
+        // handshakes that have timed out would keep the queue too long for any to succeed.
         if job() && !jobs.is_empty() {
             sys::yield_cpu();
         }
@@ -86,7 +93,8 @@ mod tests {
     use super::*;
     use crate::allowed_cpus;
 
-    /// Fields 19 and 41 of proc_pid_stat(5).
+    /// Returns the calling thread's nice value and scheduling policy: fields 19 and 41 of
+    /// proc_pid_stat(5).
     fn nice_and_policy() -> (i32, i32) {
         let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
         let fields: Vec<&str> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
@@ -96,21 +104,21 @@ mod tests {
     #[test]
     fn the_thread_gives_way_to_its_caller() {
         let (nice, _) = nice_and_policy();
-        let found = block_on(on_crypto_thread(nice_and_policy)).unwrap();
-        assert_eq!(found, ((nice + NICE_STEPS).min(19), libc::SCHED_BATCH));
+        let actual = block_on(on_crypto_thread(nice_and_policy)).unwrap();
+        assert_eq!(actual, ((nice + NICE_STEPS).min(19), libc::SCHED_BATCH));
     }
 
     #[test]
     fn a_pinned_thread_moves_to_the_spare_cpus_or_else_to_all() {
-        let all = allowed_cpus();
+        let all_cpus = allowed_cpus();
         let moved = std::thread::spawn(move || {
             assert!(core_affinity::set_for_current(core_affinity::CoreId {
-                id: all[0]
+                id: all_cpus[0]
             }));
-            sys::run_beside(&all).unwrap();
-            assert_eq!(allowed_cpus(), all);
-            sys::run_beside(&all[1..]).unwrap();
-            assert_eq!(allowed_cpus(), all[..1]);
+            sys::run_beside(&all_cpus).unwrap();
+            assert_eq!(allowed_cpus(), all_cpus);
+            sys::run_beside(&all_cpus[1..]).unwrap();
+            assert_eq!(allowed_cpus(), all_cpus[..1]);
         });
         moved.join().unwrap();
     }

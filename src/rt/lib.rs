@@ -1,16 +1,17 @@
-//! The runtime's seam, and what stands behind it.
+//! The runtime interface, and its implementations.
 //!
-//! [`Runtime`] is what a core offers to the rooms above: tasks, timers, direct files, sockets.
-//! It is one concrete type with five [backends](backend): `ring` and `epoll` (our executor on io_uring, and without
-//! it), `glommio`, the housekeeping thread's, and the simulator's. [`start`] runs cores on one of the first three.
-//! Beside it are primitives for one core ([`Shared`], [`oneshot`], [`Notify`],
-//! [`Gate`], [`Credits`]) and the [`mesh`] between cores; they use no runtime of their own.
+//! [`Runtime`] gives the higher crates a core's tasks, timers, direct files and sockets. It is one
+//! concrete type with five [backends](backend): `ring` and `epoll` (our executor with and without
+//! io_uring), `glommio`, the housekeeping thread's, and the simulator's. [`start`] runs cores on
+//! one of the first three. The crate also has primitives for one core ([`Shared`], [`oneshot`],
+//! [`Notify`], [`Gate`], [`Credits`]) and the [`mesh`] between cores, which need no particular
+//! backend.
 //!
-//! This is the only room that names io-uring, glommio and core_affinity, and the only one in
-//! which state is shared by reference counting: above it, a core's state is reached through
-//! [`Shared::with`], which cannot be held across an await.
+//! Only this crate uses io-uring, glommio and core_affinity, and only this crate shares state by
+//! reference counting. Higher crates access a core's state through [`Shared::with`], whose borrow
+//! cannot be held across an await.
 
-// The conformance suite names this crate as the simulator does, which includes it too.
+// The simulator includes the conformance suite too, so the suite uses this crate's external name.
 #[cfg(test)]
 extern crate self as corelog_rt;
 
@@ -18,7 +19,7 @@ mod allocator;
 pub mod backend;
 mod blocking;
 mod buffer;
-mod cold;
+mod cold/*>blocking_fs*/;
 #[cfg(test)]
 mod conformance;
 mod cores;
@@ -32,13 +33,13 @@ mod housekeeping;
 pub mod local;
 pub mod mesh;
 mod network;
-mod parts;
+mod parts/*>send_parts*/;
 mod ports;
 mod probe;
 #[cfg(test)]
 mod real_host;
 mod ring;
-mod seam;
+mod seam/*>types*/;
 mod sys;
 mod task;
 mod timeout;

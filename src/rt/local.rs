@@ -1,4 +1,5 @@
-//! Primitives for tasks of one core. None of them crosses a thread; none needs a runtime.
+//! Synchronisation primitives for the tasks of one core. They never cross threads, and need no
+//! runtime.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -8,8 +9,10 @@ use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
-/// A core's state, reached by one closure at a time. The closure is not async, so no borrow of
-/// the state lives across an await: take an owned plan, await, look up again, apply.
+/// Mutable state that the tasks of one core share, and access through a closure.
+///
+/// The closure is not async, so no borrow lives across an await. A task takes an owned plan,
+/// awaits, looks the state up again, and applies the result.
 pub struct Shared<T>(Rc<RefCell<T>>);
 
 impl<T> Shared<T> {
@@ -17,8 +20,10 @@ impl<T> Shared<T> {
         Self(Rc::new(RefCell::new(state)))
     }
 
+    /// Calls `visit` with exclusive access to the state.
+    ///
     /// # Panics
-    /// If called from within itself: a bug of the caller.
+    /// If `visit` accesses the same state again, which is a bug of the caller.
     pub fn with<O>(&self, visit: impl FnOnce(&mut T) -> O) -> O {
         visit(&mut self.0.borrow_mut())
     }
@@ -30,7 +35,7 @@ impl<T> Clone for Shared<T> {
     }
 }
 
-/// A [`Shared`] that keeps nothing alive: for state that refers back to what owns it.
+/// A weak reference to a [`Shared`], for state that refers back to its owner.
 pub struct WeakShared<T>(Weak<RefCell<T>>);
 
 impl<T> Shared<T> {
@@ -40,7 +45,7 @@ impl<T> Shared<T> {
 }
 
 impl<T> WeakShared<T> {
-    /// None once the last [`Shared`] is gone.
+    /// Returns a strong reference, or `None` if the last [`Shared`] was dropped.
     pub fn upgrade(&self) -> Option<Shared<T>> {
         self.0.upgrade().map(Shared)
     }
@@ -52,24 +57,25 @@ impl<T> Clone for WeakShared<T> {
     }
 }
 
-/// Remembers whom to wake. Gives back who was remembered before: dropping a waker may run code, so
-/// that must not happen inside a borrow.
+/// Stores the task's waker in `slot`, and returns the waker that it replaces. The caller must drop
+/// that outside any borrow, because dropping a waker may run code.
 #[must_use]
-fn keep_waker(place: &mut Option<Waker>, cx: &Context<'_>) -> Option<Waker> {
-    match place {
+fn keep_waker/*>register_waker*/(slot: &mut Option<Waker>, cx: &Context<'_>) -> Option<Waker> {
+    match slot {
         Some(waker) if waker.will_wake(cx.waker()) => None,
-        _ => place.replace(cx.waker().clone()),
+        _ => slot.replace(cx.waker().clone()),
     }
 }
 
-struct Slot<T> {
+/// The state that the two ends of a [`oneshot`] channel share.
+struct Slot/*>OneshotState*/<T> {
     value: Option<T>,
     waker: Option<Waker>,
-    sender_gone: bool,
-    receiver_gone: bool,
+    sender_gone/*>is_sender_dropped*/: bool,
+    receiver_gone/*>is_receiver_dropped*/: bool,
 }
 
-/// One value from one task to another of the same core.
+/// Creates a channel that passes one value between two tasks of the same core.
 pub fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
     let slot = Shared::new(Slot {
         value: None,
@@ -80,11 +86,13 @@ pub fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
     (Sender(slot.clone()), Receiver(slot))
 }
 
+/// The sending end of a [`oneshot`] channel.
 pub struct Sender<T>(Shared<Slot<T>>);
+/// The receiving end of a [`oneshot`] channel, which is a future of the value.
 pub struct Receiver<T>(Shared<Slot<T>>);
 
 impl<T> Sender<T> {
-    /// Gives the value back if nobody waits for it any more.
+    /// Sends the value, or returns it as the error if the receiver was dropped.
     pub fn send(self, value: T) -> Result<(), T> {
         let waker = self.0.with(|slot| {
             if slot.receiver_gone {
@@ -99,8 +107,8 @@ impl<T> Sender<T> {
         Ok(())
     }
 
-    /// Nobody waits for the value any more.
-    pub fn is_abandoned(&self) -> bool {
+    /// Whether the receiver was dropped.
+    pub fn is_abandoned/*>is_closed*/(&self) -> bool {
         self.0.with(|slot| slot.receiver_gone)
     }
 }
@@ -123,30 +131,31 @@ impl<T> Drop for Receiver<T> {
             slot.receiver_gone = true;
             (slot.waker.take(), slot.value.take())
         });
-        // Outside: either may run code that comes back here.
+        // Drop both outside the borrow, because their destructors may use this channel.
         drop(unused);
     }
 }
 
 impl<T> Future for Receiver<T> {
-    /// None if the sender was dropped without sending.
+    /// The value, or `None` if the sender was dropped without sending.
     type Output = Option<T>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        let mut old = None;
+        let mut old_waker = None;
         self.0.with(|slot| match slot.value.take() {
             Some(value) => Poll::Ready(Some(value)),
             None if slot.sender_gone => Poll::Ready(None),
             None => {
-                old = keep_waker(&mut slot.waker, cx);
+                old_waker = keep_waker(&mut slot.waker, cx);
                 Poll::Pending
             }
         })
     }
 }
 
+/// The flag of a [`Notify`], and its waiting task.
 struct NotifyState {
-    set: bool,
+    set/*>is_notified*/: bool,
     waker: Option<Waker>,
 }
 
@@ -168,6 +177,7 @@ impl Notify {
         }))
     }
 
+    /// Sets the flag, and wakes the waiting task if there is one.
     pub fn notify(&self) {
         let waker = self.0.with(|state| {
             state.set = true;
@@ -182,26 +192,28 @@ impl Notify {
     pub fn notified(&self) -> impl Future<Output = ()> + 'static {
         let state = self.0.clone();
         poll_fn(move |cx| {
-            let mut old = None;
+            let mut old_waker = None;
             state.with(|state| {
                 if std::mem::take(&mut state.set) {
                     return Poll::Ready(());
                 }
-                old = keep_waker(&mut state.waker, cx);
+                old_waker = keep_waker(&mut state.waker, cx);
                 Poll::Pending
             })
         })
     }
 }
 
+/// The state that a [`Gate`] shares with its passes.
 struct GateState {
-    inside: Cell<u32>,
-    closed: Cell<bool>,
-    /// Who waits for the last to leave. Bounded by the tasks that close this gate.
-    closers: RefCell<Vec<Waker>>,
+    inside/*>pass_count*/: Cell<u32>,
+    closed/*>is_closed*/: Cell<bool>,
+    /// The tasks that wait for the last pass to be dropped. Bounded by the tasks that close this
+    /// gate.
+    closers/*>close_waiters*/: RefCell<Vec<Waker>>,
 }
 
-/// Counts work in flight; shutdown closes it and waits until it is empty.
+/// Counts the work in flight, so that a shutdown can refuse new work and wait for the rest.
 #[derive(Clone)]
 pub struct Gate(Rc<GateState>);
 
@@ -220,7 +232,8 @@ impl Gate {
         }))
     }
 
-    /// None once the gate is closed.
+    /// Returns a pass that counts as work in flight until it is dropped, or `None` if the gate is
+    /// closed.
     pub fn enter(&self) -> Option<GatePass> {
         if self.0.closed.get() {
             return None;
@@ -233,11 +246,12 @@ impl Gate {
         self.0.closed.get()
     }
 
-    pub fn inside(&self) -> u32 {
+    /// Returns the number of passes that have not been dropped.
+    pub fn inside/*>pass_count*/(&self) -> u32 {
         self.0.inside.get()
     }
 
-    /// Lets nobody in from now on, and waits until everybody has left. Any number of tasks may
+    /// Refuses new passes, and waits until all existing ones are dropped. Any number of tasks may
     /// wait.
     pub async fn close(&self) {
         self.0.closed.set(true);
@@ -245,9 +259,9 @@ impl Gate {
             if self.0.inside.get() == 0 {
                 return Poll::Ready(());
             }
-            let mut closers = self.0.closers.borrow_mut();
-            if !closers.iter().any(|waker| waker.will_wake(cx.waker())) {
-                closers.push(cx.waker().clone());
+            let mut waiters = self.0.closers.borrow_mut();
+            if !waiters.iter().any(|waker| waker.will_wake(cx.waker())) {
+                waiters.push(cx.waker().clone());
             }
             Poll::Pending
         })
@@ -255,14 +269,14 @@ impl Gate {
     }
 }
 
-/// Leaves the gate when dropped.
+/// A guard for work in flight. [`Gate::close`] waits until it is dropped.
 pub struct GatePass(Rc<GateState>);
 
 impl Drop for GatePass {
     fn drop(&mut self) {
-        let inside = self.0.inside.get() - 1;
-        self.0.inside.set(inside);
-        if inside == 0 {
+        let pass_count = self.0.inside.get() - 1;
+        self.0.inside.set(pass_count);
+        if pass_count == 0 {
             for waker in self.0.closers.take() {
                 waker.wake();
             }
@@ -270,17 +284,26 @@ impl Drop for GatePass {
     }
 }
 
+/// A task that waits for credits.
+struct CreditWaiter {
+    amount: u64,
+    /// The id of the [`Ticket`] that removes this waiter from the queue.
+    id: u64,
+    waker: Waker,
+}
+
+/// The balance of a [`Credits`] budget, and its waiting tasks.
 struct CreditsState {
     free: u64,
     total: u64,
-    /// First in, first out: what was asked and who to wake. Bounded by the tasks of the core.
-    waiters: VecDeque<(u64, u64, Waker)>,
-    next_waiter: u64,
+    /// The waiting tasks in order of arrival. Bounded by the tasks of the core.
+    waiters: VecDeque<CreditWaiter>,
+    next_waiter/*>last_waiter_id*/: u64,
     /// The budget of which this one is a share.
-    whole: Option<Credits>,
+    whole/*>parent*/: Option<Credits>,
 }
 
-/// A budget in any unit, given first in, first out.
+/// A budget in any unit, like a semaphore for one core. Waiters are served in order of arrival.
 #[derive(Clone)]
 pub struct Credits(Shared<CreditsState>);
 
@@ -295,11 +318,11 @@ impl Credits {
         }))
     }
 
-    /// A budget of at most `total`, whose credits also count in this one. A taker waits for the share first, so the
-    /// waiters of a share that is used up hold up nobody else.
+    /// Creates a sub-budget of at most `total`, whose credits also count against this budget. A
+    /// task waits for the share first, so the waiters of an exhausted share block no other task.
     ///
     /// # Panics
-    /// If this is a share itself.
+    /// If this budget is itself a share.
     #[must_use]
     pub fn share(&self, total: u64) -> Self {
         assert!(self.whole().is_none());
@@ -308,25 +331,28 @@ impl Credits {
         share
     }
 
-    /// The budget of which this one is a share.
-    pub fn whole(&self) -> Option<Credits> {
+    /// Returns the budget of which this one is a share, if any.
+    pub fn whole/*>parent*/(&self) -> Option<Credits> {
         self.0.with(|state| state.whole.clone())
     }
 
+    /// Returns the amount that is currently available.
     pub fn free(&self) -> u64 {
         self.0.with(|state| state.free)
     }
 
+    /// Returns the size of the budget, including the credits that are taken.
     pub fn total(&self) -> u64 {
         self.0.with(|state| state.total)
     }
 
-    /// Whether somebody waits for more than is free.
-    pub fn is_awaited(&self) -> bool {
+    /// Whether any task waits for credits.
+    pub fn is_awaited/*>has_waiters*/(&self) -> bool {
         self.0.with(|state| !state.waiters.is_empty())
     }
 
-    /// Takes `amount` now, or nothing. Never overtakes a waiter.
+    /// Takes `amount` without waiting. Returns `None` if less is free, or if another task is
+    /// waiting.
     pub fn try_take(&self, amount: u64) -> Option<Credit> {
         self.try_reserve(amount).then(|| Credit {
             home: self.clone(),
@@ -334,10 +360,11 @@ impl Credits {
         })
     }
 
+    /// Subtracts `amount` from this budget and its parent, if both have it free and have no waiter.
     fn try_reserve(&self, amount: u64) -> bool {
         self.0.with(|state| {
             let fits = state.waiters.is_empty() && state.free >= amount;
-            let taken = fits && state.whole.iter().all(|whole| whole.try_reserve(amount));
+            let taken = fits && state.whole.iter().all(|parent| parent.try_reserve(amount));
             if taken {
                 state.free -= amount;
             }
@@ -345,7 +372,7 @@ impl Credits {
         })
     }
 
-    /// Waits for `amount`, first in, first out. Cancel-safe.
+    /// Takes `amount`, and waits for it in order of arrival if necessary. Cancel-safe.
     ///
     /// # Panics
     /// If `amount` exceeds the total: it would wait for ever.
@@ -355,9 +382,10 @@ impl Credits {
             return credit;
         }
         self.reserve(amount).await;
-        if let Some(whole) = self.whole() {
+        if let Some(parent) = self.whole() {
             let reserved = Reserved(self, amount);
-            whole.reserve(amount).await;
+            parent.reserve(amount).await;
+            // From here on, the `Credit` returns the amount to both budgets.
             std::mem::forget(reserved);
         }
         Credit {
@@ -366,7 +394,7 @@ impl Credits {
         }
     }
 
-    /// Only in this budget, even if it is a share.
+    /// Waits for `amount`, and subtracts it from this budget only, not from its parent.
     async fn reserve(&self, amount: u64) {
         let ticket = Ticket {
             home: self.clone(),
@@ -377,20 +405,21 @@ impl Credits {
         };
         poll_fn(|cx| {
             let waker = cx.waker().clone();
-            // Dropped outside the borrow, for that may run code.
-            let mut old = None;
+            // The old waker is dropped outside the borrow, because that may run code.
+            let mut old_waker = None;
             ticket.home.0.with(|state| {
-                let place = state.waiters.iter().position(|w| w.1 == ticket.id);
-                if place.is_none_or(|p| p == 0)
-                    && (place.is_some() || state.waiters.is_empty())
+                let queue_index = state.waiters.iter().position(|waiter| waiter.id == ticket.id);
+                // Only the first waiter may take credits, or a new task if none is waiting.
+                if queue_index.is_none_or(|index| index == 0)
+                    && (queue_index.is_some() || state.waiters.is_empty())
                     && state.free >= amount
                 {
                     state.free -= amount;
                     return Poll::Ready(());
                 }
-                match place {
-                    Some(place) => old = Some(replace(&mut state.waiters[place].2, waker)),
-                    None => state.waiters.push_back((amount, ticket.id, waker)),
+                match queue_index {
+                    Some(queue_index) => old_waker = Some(replace(&mut state.waiters[queue_index].waker, waker)),
+                    None => state.waiters.push_back(CreditWaiter { amount, id: ticket.id, waker }),
                 }
                 Poll::Pending
             })
@@ -398,13 +427,15 @@ impl Credits {
         .await;
     }
 
-    fn give(&self, amount: u64) {
-        if let Some(whole) = self.whole() {
-            whole.release(amount);
+    /// Returns `amount` to this budget and to its parent.
+    fn give/*>release_with_parent*/(&self, amount: u64) {
+        if let Some(parent) = self.whole() {
+            parent.release(amount);
         }
         self.release(amount);
     }
 
+    /// Returns `amount` to this budget only, and wakes the first waiter if it can now proceed.
     fn release(&self, amount: u64) {
         self.0.with(|state| {
             state.free += amount;
@@ -413,13 +444,14 @@ impl Credits {
         self.wake_first();
     }
 
-    fn wake_first(&self) {
+    /// Wakes the first waiting task if the amount that it needs is free.
+    fn wake_first/*>wake_first_waiter*/(&self) {
         let waker = self.0.with(|state| {
             state
                 .waiters
                 .front()
-                .filter(|w| w.0 <= state.free)
-                .map(|w| w.2.clone())
+                .filter(|waiter| waiter.amount <= state.free)
+                .map(|waiter| waiter.waker.clone())
         });
         if let Some(waker) = waker {
             waker.wake();
@@ -427,8 +459,9 @@ impl Credits {
     }
 }
 
-/// Of a share, while the taker waits for the whole budget. It goes back if the taker is cancelled.
-struct Reserved<'a>(&'a Credits, u64);
+/// An amount that is taken from a share while the task waits for the parent budget. It is returned
+/// if that wait is cancelled.
+struct Reserved/*>ShareReservation*/<'a>(&'a Credits, u64);
 
 impl Drop for Reserved<'_> {
     fn drop(&mut self) {
@@ -436,27 +469,28 @@ impl Drop for Reserved<'_> {
     }
 }
 
-/// A place in the line; leaves it when dropped, so that a cancelled waiter holds nobody up.
-struct Ticket {
-    home: Credits,
+/// A guard that removes a waiter from a budget's queue when it is dropped, so that a cancelled
+/// waiter blocks no other.
+struct Ticket/*>WaiterGuard*/ {
+    home/*>budget*/: Credits,
     id: u64,
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let place = self.home.0.with(|state| {
-            let at = state.waiters.iter().position(|w| w.1 == self.id)?;
-            state.waiters.remove(at)
+        let removed = self.home.0.with(|state| {
+            let queue_index = state.waiters.iter().position(|waiter| waiter.id == self.id)?;
+            state.waiters.remove(queue_index)
         });
-        // Outside the borrow: dropping its waker may run code.
-        drop(place);
+        // Drop the waiter outside the borrow, because dropping its waker may run code.
+        drop(removed);
         self.home.wake_first();
     }
 }
 
-/// Part of a budget; goes back when dropped.
+/// An amount that was taken from a [`Credits`] budget, and is returned when this is dropped.
 pub struct Credit {
-    home: Credits,
+    home/*>budget*/: Credits,
     amount: u64,
 }
 
@@ -465,12 +499,12 @@ impl Credit {
         self.amount
     }
 
-    /// Gives back all but `amount`.
+    /// Returns everything beyond `amount` to the budget.
     pub fn shrink_to(&mut self, amount: u64) {
         if amount < self.amount {
-            let back = self.amount - amount;
+            let surplus = self.amount - amount;
             self.amount = amount;
-            self.home.give(back);
+            self.home.give(surplus);
         }
     }
 }

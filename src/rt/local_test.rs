@@ -1,10 +1,10 @@
-//! The primitives of one core, without a runtime.
+//! Tests of the single-core primitives, without a runtime.
 
 use super::*;
 use futures_lite::future::{block_on, poll_once};
 
 #[test]
-fn oneshot_delivers_or_says_that_it_cannot() {
+fn oneshot_delivers_or_reports_that_it_cannot() {
     let (tx, rx) = oneshot();
     tx.send(5).unwrap();
     assert_eq!(block_on(rx), Some(5));
@@ -28,7 +28,7 @@ fn notify_is_kept() {
 fn credits_are_first_in_first_out_and_survive_cancellation() {
     block_on(async {
         let credits = Credits::new(10);
-        let held = credits.take(8).await;
+        let credit = credits.take(8).await;
         let mut big = Box::pin(credits.take(9));
         assert!(poll_once(&mut big).await.is_none());
         let mut small = Box::pin(credits.take(1));
@@ -36,16 +36,16 @@ fn credits_are_first_in_first_out_and_survive_cancellation() {
         assert!(credits.try_take(1).is_none());
         drop(big);
         assert!(poll_once(&mut small).await.is_some());
-        drop(held);
+        drop(credit);
         assert_eq!(credits.free(), 10);
     });
 }
 
 #[test]
 fn a_value_that_nobody_takes_is_dropped_outside_the_borrow() {
-    /// Looks at its own channel when it is dropped.
-    struct Looks(Option<Sender<Looks>>, Rc<Cell<bool>>);
-    impl Drop for Looks {
+    /// A value that accesses its own channel when it is dropped.
+    struct Reentrant(Option<Sender<Reentrant>>, Rc<Cell<bool>>);
+    impl Drop for Reentrant {
         fn drop(&mut self) {
             drop(self.0.take());
             self.1.set(true);
@@ -53,31 +53,31 @@ fn a_value_that_nobody_takes_is_dropped_outside_the_borrow() {
     }
     let dropped = Rc::new(Cell::new(false));
     let (tx, rx) = oneshot();
-    let twin = Sender(tx.0.clone());
-    assert!(tx.send(Looks(Some(twin), dropped.clone())).is_ok());
+    let second_sender = Sender(tx.0.clone());
+    assert!(tx.send(Reentrant(Some(second_sender), dropped.clone())).is_ok());
     drop(rx);
     assert!(dropped.get());
 }
 
 #[test]
-fn every_closer_hears_that_a_gate_is_empty() {
+fn every_closer_is_woken_when_a_gate_is_empty() {
     block_on(async {
         let gate = Gate::new();
         let pass = gate.enter().unwrap();
-        let one = WakeCount::new();
-        let other = WakeCount::new();
+        let first_wakes = WakeCount::new();
+        let second_wakes = WakeCount::new();
         let mut first = Box::pin(gate.close());
         let mut second = Box::pin(gate.close());
-        assert!(one.poll(first.as_mut()).is_pending());
-        assert!(other.poll(second.as_mut()).is_pending());
+        assert!(first_wakes.poll(first.as_mut()).is_pending());
+        assert!(second_wakes.poll(second.as_mut()).is_pending());
         drop(pass);
-        assert_eq!((one.count(), other.count()), (1, 1));
+        assert_eq!((first_wakes.count(), second_wakes.count()), (1, 1));
         first.await;
         second.await;
     });
 }
 
-/// Polls and counts how often it is woken.
+/// Polls futures with a waker that counts its wake-ups.
 struct WakeCount(std::sync::Arc<Counter>);
 
 #[derive(Default)]
@@ -120,17 +120,17 @@ fn gate_waits_for_those_inside() {
 #[test]
 fn a_share_counts_in_the_whole_and_its_waiters_hold_up_nobody_else() {
     block_on(async {
-        let whole = Credits::new(10);
-        let one = whole.share(6);
-        let other = whole.share(6);
-        let held = one.take(6).await;
-        let mut more = Box::pin(one.take(1));
+        let parent = Credits::new(10);
+        let share = parent.share(6);
+        let other_share = parent.share(6);
+        let credit = share.take(6).await;
+        let mut more = Box::pin(share.take(1));
         assert!(poll_once(&mut more).await.is_none());
-        assert!(other.try_take(4).is_some() && other.try_take(5).is_none());
-        assert!(poll_once(other.take(5)).await.is_none());
-        assert_eq!((other.free(), whole.free()), (6, 4));
-        drop(held);
+        assert!(other_share.try_take(4).is_some() && other_share.try_take(5).is_none());
+        assert!(poll_once(other_share.take(5)).await.is_none());
+        assert_eq!((other_share.free(), parent.free()), (6, 4));
+        drop(credit);
         let _more = more.await;
-        assert_eq!((one.free(), whole.free()), (5, 9));
+        assert_eq!((share.free(), parent.free()), (5, 9));
     });
 }

@@ -1,12 +1,12 @@
-//! Messages between cores: one FIFO lane for each (source, destination).
+//! Messages between cores: one FIFO channel for each pair of source and destination.
 //!
-//! `post` puts a message into the outbox of its lane and returns; a task a lane sends the whole
-//! outbox as one parcel, so many messages cost one wake-up. Nobody else ever awaits a lane. The
-//! outbox is bounded by the poster: a request takes a credit before it is posted, and its reply
-//! is covered by the same credit.
+//! `post` appends a message to the channel's outbox and returns. One task per channel sends the
+//! whole outbox as one batch, so many messages cost one wake-up. No other task ever awaits a
+//! channel. The senders bound the outbox: a request takes a credit before it is posted, and the
+//! same credit covers its reply.
 //!
-//! A message to a core that has shut down is dropped, and so is what a core had not carried yet
-//! when it shut down itself: who waits for a reply learns it from his own shutdown.
+//! A message to a core that has shut down is dropped. So are the messages that a core has not sent
+//! when it shuts down itself. A task that waits for a reply then ends with its own core's shutdown.
 
 use std::mem::take;
 use std::rc::Rc;
@@ -17,26 +17,28 @@ use corelog_base::CoreId;
 
 use crate::{Notify, Runtime, Shared};
 
-/// Parcels that a lane takes in before it lets other tasks run.
-const PARCELS_A_TURN: u32 = 16;
+/// The most batches that a core receives from one channel before it lets other tasks run.
+const PARCELS_A_TURN/*>BATCHES_PER_TURN_MAX*/: u32 = 16;
 
-/// The ends of one core before it has started: sendable to its thread.
+/// One core's ends of all mesh channels, before the core has started. It can be sent to that core's
+/// thread.
 pub struct MeshEnd<M> {
     core: CoreId,
-    /// Indexed by destination; the own one is unused.
-    lanes_out: Vec<Sender<Vec<M>>>,
-    /// Indexed by source; the own one is unused.
-    lanes_in: Vec<Receiver<Vec<M>>>,
+    /// The channel to each core, indexed by destination. The entry for this core is unused.
+    lanes_out/*>senders*/: Vec<Sender<Vec<M>>>,
+    /// The channel from each core, indexed by source. The entry for this core is unused.
+    lanes_in/*>receivers*/: Vec<Receiver<Vec<M>>>,
 }
 
-/// Makes the lanes of `cores` cores; each lane holds at most `parcels_max` parcels.
+/// Creates the channels between `cores` cores, and returns each core's endpoint. A channel holds at
+/// most `batches_max` batches of messages.
 ///
 /// # Panics
-/// If either is 0.
-pub fn build<M: Send + 'static>(cores: u16, parcels_max: usize) -> Vec<MeshEnd<M>> {
-    assert!(cores > 0 && parcels_max > 0);
+/// If either argument is 0.
+pub fn build<M: Send + 'static>(cores: u16, batches_max: usize) -> Vec<MeshEnd<M>> {
+    assert!(cores > 0 && batches_max > 0);
     let count = usize::from(cores);
-    let mut ends: Vec<MeshEnd<M>> = (0..cores)
+    let mut endpoints: Vec<MeshEnd<M>> = (0..cores)
         .map(|core| MeshEnd {
             core: CoreId(core),
             lanes_out: Vec::with_capacity(count),
@@ -45,24 +47,26 @@ pub fn build<M: Send + 'static>(cores: u16, parcels_max: usize) -> Vec<MeshEnd<M
         .collect();
     for source in 0..count {
         for destination in 0..count {
-            let (tx, rx) = flume::bounded(parcels_max);
-            ends[source].lanes_out.push(tx);
-            ends[destination].lanes_in.push(rx);
+            let (tx, rx) = flume::bounded(batches_max);
+            endpoints[source].lanes_out.push(tx);
+            endpoints[destination].lanes_in.push(rx);
         }
     }
-    ends
+    endpoints
 }
 
-/// What waits to be carried. Bounded by the poster.
+/// The messages that wait to be sent to one other core. The senders' credits bound their number.
 struct Outbox<M> {
     messages: Vec<M>,
-    /// The other core has shut down: what is posted is dropped at once.
-    closed: bool,
+    /// Whether the destination has shut down, so that posted messages are dropped at once.
+    closed/*>is_closed*/: bool,
 }
 
-struct Lane<M> {
+/// The sending side of the mesh channel to one other core.
+struct Lane/*>OutgoingChannel*/<M> {
     outbox: Shared<Outbox<M>>,
-    filled: Notify,
+    /// Wakes the task that sends the outbox.
+    filled/*>message_posted*/: Notify,
 }
 
 impl<M> Clone for Lane<M> {
@@ -74,11 +78,12 @@ impl<M> Clone for Lane<M> {
     }
 }
 
-/// A core's way to the others. Clones share it: whoever posts takes one, and lanes are many where
-/// cores are.
+/// A core's handle for sending messages to the other cores. Clones share the channels, so that
+/// cloning stays cheap with many cores.
 pub struct Mesh<M> {
     core: CoreId,
-    lanes: Rc<[Lane<M>]>,
+    /// The channel to each core, indexed by destination.
+    lanes/*>channels*/: Rc<[Lane<M>]>,
 }
 
 impl<M> Clone for Mesh<M> {
@@ -95,32 +100,33 @@ impl<M: Send + 'static> MeshEnd<M> {
         self.core
     }
 
-    /// Starts the lanes' tasks. `on_parcel` is called for each parcel that arrives, in the order
-    /// of its lane; it must not block.
-    pub fn attach(self, rt: &Runtime, on_parcel: impl FnMut(CoreId, Vec<M>) + 'static) -> Mesh<M> {
-        let on_parcel = Shared::new(on_parcel);
-        for (source, lane) in (0u16..).zip(self.lanes_in) {
+    /// Starts the tasks that send and receive for this core. `on_batch` is called with the source
+    /// and the messages of each batch, in the order of its channel. It must not block.
+    pub fn attach(self, rt: &Runtime, on_batch: impl FnMut(CoreId, Vec<M>) + 'static) -> Mesh<M> {
+        let on_batch = Shared::new(on_batch);
+        for (source, receiver) in (0u16..).zip(self.lanes_in) {
             if source == self.core.0 {
                 continue;
             }
-            let on_parcel = on_parcel.clone();
-            let rt2 = rt.clone();
+            let on_batch = on_batch.clone();
+            let task_rt = rt.clone();
             rt.spawn(async move {
-                let mut parcels = 0u32;
-                while let Ok(parcel) = lane.recv_async().await {
-                    on_parcel.with(|f| f(CoreId(source), parcel));
-                    parcels = parcels.wrapping_add(1);
-                    // A lane that is never empty is always ready, and would run for ever.
-                    if parcels.is_multiple_of(PARCELS_A_TURN) {
-                        rt2.yield_now().await;
+                let mut batch_count = 0u32;
+                while let Ok(batch) = receiver.recv_async().await {
+                    on_batch.with(|handler| handler(CoreId(source), batch));
+                    batch_count = batch_count.wrapping_add(1);
+                    // A channel that is never empty is always ready, so this task would never
+                    // yield.
+                    if batch_count.is_multiple_of(PARCELS_A_TURN) {
+                        task_rt.yield_now().await;
                     }
                 }
             });
         }
-        let lanes = (0u16..)
+        let channels = (0u16..)
             .zip(self.lanes_out)
             .map(|(destination, sender)| {
-                let lane = Lane {
+                let channel = Lane {
                     outbox: Shared::new(Outbox {
                         messages: Vec::new(),
                         closed: false,
@@ -128,62 +134,64 @@ impl<M: Send + 'static> MeshEnd<M> {
                     filled: Notify::new(),
                 };
                 if destination != self.core.0 {
-                    rt.spawn(carry(lane.clone(), sender));
+                    rt.spawn(carry(channel.clone(), sender));
                 }
-                lane
+                channel
             })
             .collect();
         Mesh {
             core: self.core,
-            lanes,
+            lanes: channels,
         }
     }
 }
 
-/// Carries one lane's outbox to the other core, a parcel at a time.
-async fn carry<M: Send + 'static>(lane: Lane<M>, sender: Sender<Vec<M>>) {
+/// Sends a channel's outbox to the other core, one batch at a time, until that core shuts down.
+async fn carry/*>forward_outbox*/<M: Send + 'static>(channel: Lane<M>, sender: Sender<Vec<M>>) {
     loop {
-        lane.filled.notified().await;
-        let parcel = lane.outbox.with(|outbox| take(&mut outbox.messages));
-        if !parcel.is_empty() && sender.send_async(parcel).await.is_err() {
-            let rest = lane.outbox.with(|outbox| {
+        channel.filled.notified().await;
+        let batch = channel.outbox.with(|outbox| take(&mut outbox.messages));
+        if !batch.is_empty() && sender.send_async(batch).await.is_err() {
+            let undeliverable = channel.outbox.with(|outbox| {
                 outbox.closed = true;
                 take(&mut outbox.messages)
             });
-            // Outside the borrow: a message's destructor may post.
-            drop(rest);
+            // Drop the messages outside the borrow, because a destructor may post.
+            drop(undeliverable);
             return;
         }
     }
 }
 
 impl<M: Send + 'static> Mesh<M> {
+    /// Returns the id of the core that owns this handle.
     pub fn core(&self) -> CoreId {
         self.core
     }
 
-    /// How many cores the mesh joins.
-    pub fn cores(&self) -> u16 {
+    /// Returns the number of cores in the mesh.
+    pub fn cores/*>core_count*/(&self) -> u16 {
         self.lanes.len() as u16
     }
 
-    /// Puts a message on its way. Never blocks; the caller holds a credit for it.
+    /// Queues a message for another core. It never blocks, because the caller holds a credit for
+    /// the message.
     ///
     /// # Panics
-    /// If sent to the own core: the caller handles that without a message.
+    /// If `to` is this core. The caller must handle that case without a message.
     pub fn post(&self, to: CoreId, message: M) {
         assert_ne!(to, self.core);
-        let lane = &self.lanes[usize::from(to.0)];
-        let undeliverable = lane.outbox.with(|outbox| {
+        let channel = &self.lanes[usize::from(to.0)];
+        let undeliverable = channel.outbox.with(|outbox| {
             if outbox.closed {
                 return Some(message);
             }
             outbox.messages.push(message);
             None
         });
-        // Dropped here, outside the borrow.
+        // An undeliverable message is dropped on return, outside the borrow.
         if undeliverable.is_none() {
-            lane.filled.notify();
+            channel.filled.notify();
         }
     }
 }

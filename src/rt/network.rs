@@ -1,4 +1,4 @@
-//! What a real machine says of names and addresses.
+//! Name resolution and local addresses on a real machine.
 
 use std::future::ready;
 use std::io;
@@ -6,38 +6,44 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 
 use crate::backend::Boxed;
 
-/// A route is looked up for a port, and any will do.
-const PORT: u16 = 9292;
+/// The port to which a UDP socket connects to look up a route. Any port would do.
+const PORT/*>ROUTE_LOOKUP_PORT*/: u16 = 9292;
 
-/// A name server may take seconds. So each look-up has a thread of its own, and one that hangs delays nothing else.
+/// Resolves a host name or a literal IP address. A name server may take seconds, so each lookup has
+/// its own thread, and one that hangs delays nothing else.
 pub(crate) fn resolve(host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
     if let Ok(address) = host.parse() {
         return Box::pin(ready(Ok(vec![address])));
     }
     let host = host.to_owned();
-    let (answer, answered) = flume::bounded(1);
+    let (sender, receiver) = flume::bounded(1);
     let thread = std::thread::Builder::new().name("resolver".into());
     // The caller may have given up.
-    let started = thread.spawn(move || drop(answer.send((host, 0).to_socket_addrs())));
+    let started = thread.spawn(move || drop(sender.send((host, 0).to_socket_addrs())));
     Box::pin(async move {
         started?;
-        let found = answered.recv_async().await.map_err(io::Error::other)??;
-        Ok(found.map(|address| address.ip()).collect())
+        let addresses = receiver.recv_async().await.map_err(io::Error::other)??;
+        Ok(addresses.map(|address| address.ip()).collect())
     })
 }
 
-pub(crate) fn source_address(to: IpAddr) -> io::Result<IpAddr> {
-    let any: IpAddr = match to {
+/// Returns the local address from which this machine reaches `destination`.
+pub(crate) fn source_address(destination: IpAddr) -> io::Result<IpAddr> {
+    let unspecified: IpAddr = match destination {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.connect((to, PORT))?;
+    let socket = UdpSocket::bind((unspecified, 0))?;
+    // Connecting a UDP socket selects a route and sends nothing.
+    socket.connect((destination, PORT))?;
     Ok(socket.local_addr()?.ip())
 }
 
-/// With `ip_nonlocal_bind`, any address can be bound. But IPv4 has no route from an address of another machine, and
-/// IPv6 reaches an own address from that same address. A socket for datagrams takes no port from anybody.
+/// Whether `address` belongs to this machine.
+///
+/// A bind alone proves nothing, because `ip_nonlocal_bind` allows any address. But IPv4 has no
+/// route from another machine's address, and IPv6 reaches a local address from that same address.
+/// The UDP socket takes no port from any listener.
 pub(crate) fn has_address(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok_and(|socket| match address {
         _ if address.is_loopback() => true,

@@ -1,12 +1,14 @@
-//! The parts of a gathered send, and how far it has come.
+//! The buffers of a vectored send, and its progress.
 
 use bytes::Bytes;
 
-pub(crate) struct Parts {
+/// The buffers of a vectored send, with a cursor after the last byte that was sent.
+pub(crate) struct Parts/*>SendParts*/ {
     parts: Vec<Bytes>,
-    /// The first part that is not sent whole, and how many of its bytes are.
-    part: usize,
-    sent: usize,
+    /// The index of the first part that is not completely sent.
+    part/*>current_part*/: usize,
+    /// The number of bytes of the current part that are sent.
+    sent/*>sent_in_part*/: usize,
 }
 
 impl Parts {
@@ -18,27 +20,27 @@ impl Parts {
         }
     }
 
-    /// What is left, in order; no slice is empty.
-    pub(crate) fn left(&self) -> impl Iterator<Item = &[u8]> {
+    /// Returns the unsent bytes in order, as slices that are never empty.
+    pub(crate) fn left/*>remaining*/(&self) -> impl Iterator<Item = &[u8]> {
         let rest = self.parts.get(self.part..).unwrap_or(&[]);
-        rest.iter().enumerate().filter_map(|(n, part)| {
-            let skip = if n == 0 { self.sent } else { 0 };
+        rest.iter().enumerate().filter_map(|(index, part)| {
+            let skip = if index == 0 { self.sent } else { 0 };
             Some(&part[skip..]).filter(|slice| !slice.is_empty())
         })
     }
 
-    /// So many more bytes were sent.
+    /// Records that `count` more bytes were sent.
     ///
     /// # Panics
-    /// If they are more than are left.
+    /// If fewer bytes remain.
     pub(crate) fn advance(&mut self, mut count: usize) {
         while count > 0 {
-            let left = self.parts[self.part].len() - self.sent;
-            if count < left {
+            let remaining_in_part = self.parts[self.part].len() - self.sent;
+            if count < remaining_in_part {
                 self.sent += count;
                 return;
             }
-            count -= left;
+            count -= remaining_in_part;
             self.part += 1;
             self.sent = 0;
         }
@@ -50,19 +52,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_on_behind_the_last_byte() {
+    fn a_send_resumes_after_the_last_sent_byte() {
         let bytes = [&b""[..], b"abc", b"", b"defg", b""];
         for step in 1..8 {
             let mut parts = Parts::new(bytes.map(Bytes::from_static).to_vec());
             let mut seen = Vec::new();
             loop {
-                let left: Vec<u8> = parts.left().flatten().copied().collect();
+                let remaining: Vec<u8> = parts.left().flatten().copied().collect();
                 assert!(parts.left().all(|slice| !slice.is_empty()));
-                if left.is_empty() {
+                if remaining.is_empty() {
                     break;
                 }
-                let count = step.min(left.len());
-                seen.extend_from_slice(&left[..count]);
+                let count = step.min(remaining.len());
+                seen.extend_from_slice(&remaining[..count]);
                 parts.advance(count);
             }
             assert_eq!(seen, b"abcdefg");

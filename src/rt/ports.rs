@@ -1,4 +1,4 @@
-//! One process per port, although each of its cores listens there with SO_REUSEPORT.
+//! Reserves a port for one process, although each of its cores listens there with SO_REUSEPORT.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,25 +6,30 @@ use std::os::fd::OwnedFd;
 
 use crate::sys;
 
-/// A port that no other process can listen on until this is dropped. The cores of this process can:
-/// the kernel asks both sockets for SO_REUSEPORT, and another process looks for a free port without
-/// it first.
-pub struct HeldPort {
+/// A port that no other process can listen on until this is dropped.
+///
+/// The cores of this process still can, because the kernel only requires SO_REUSEPORT on both
+/// sockets. Another process first tries the port without that option, and fails.
+pub struct HeldPort/*>PortReservation*/ {
     _socket: OwnedFd,
 }
 
 impl HeldPort {
-    /// Two processes that ask at the same moment get one port between them: `listen` is what the
-    /// kernel gives to one of them only. From then on the socket is bound and takes no connections.
+    /// Reserves the port of `address` for this process.
+    ///
+    /// If two processes try at the same moment, the kernel lets only one of them `listen`.
+    /// Afterwards the socket stays bound, and accepts no connections.
     ///
     /// # Errors
-    /// `AddrInUse` if somebody listens there or holds it; what else the kernel says.
-    pub fn take(address: SocketAddr) -> io::Result<Self> {
+    /// `AddrInUse` if another socket listens there or reserves the port. Any other error of the
+    /// kernel.
+    pub fn take/*>reserve*/(address: SocketAddr) -> io::Result<Self> {
         let socket = sys::tcp_socket(address)?;
         // Connections of an earlier process may still linger on the port.
         sys::set_reuse_address(&socket, true)?;
         sys::bind_and_listen(&socket, address)?;
         sys::set_reuse_address(&socket, false)?;
+        // Stop listening but stay bound, and only now allow the cores to share the port.
         sys::shutdown(&socket);
         sys::set_reuse_port(&socket)?;
         Ok(Self { _socket: socket })
@@ -47,13 +52,13 @@ mod tests {
     #[test]
     fn a_held_port_is_for_the_cores_of_its_holder() {
         let address = free_port();
-        let held = HeldPort::take(address).unwrap();
+        let reservation = HeldPort::take(address).unwrap();
         assert!(HeldPort::take(address).is_err());
-        let everywhere = SocketAddr::new([0, 0, 0, 0].into(), address.port());
-        assert!(HeldPort::take(everywhere).is_err());
+        let wildcard = SocketAddr::new([0, 0, 0, 0].into(), address.port());
+        assert!(HeldPort::take(wildcard).is_err());
         let cores = [(); 2].map(|()| TcpListener::from(sys::listen(address).unwrap()));
         assert!(HeldPort::take(address).is_err());
-        // What holds the port takes no connections away from the cores.
+        // The reserving socket takes no connections away from the cores.
         let clients: Vec<_> = (0..8).map(|_| TcpStream::connect(address)).collect();
         let mut accepted = 0;
         for core in &cores {
@@ -62,22 +67,22 @@ mod tests {
         }
         assert_eq!(accepted, clients.iter().flatten().count());
         assert_eq!(accepted, 8);
-        drop((cores, clients, held));
+        drop((cores, clients, reservation));
         HeldPort::take(address).unwrap();
     }
 
     #[test]
-    fn one_of_many_that_ask_at_once_gets_it() {
+    fn at_most_one_of_concurrent_reservations_succeeds() {
         let address = free_port();
         for _ in 0..200 {
-            let together = Barrier::new(3);
+            let barrier = Barrier::new(3);
             let taken = thread::scope(|scope| {
-                let ask = || {
-                    together.wait();
+                let reserve = || {
+                    barrier.wait();
                     HeldPort::take(address).ok()
                 };
-                let asked = [(); 3].map(|()| scope.spawn(ask));
-                asked.map(|one| one.join().unwrap())
+                let threads = [(); 3].map(|()| scope.spawn(reserve));
+                threads.map(|handle| handle.join().unwrap())
             });
             assert!(taken.iter().flatten().count() <= 1);
         }

@@ -1,4 +1,4 @@
-//! Whether this host lets the runtimes work, in words that say how to allow it.
+//! Checks whether this host supports each runtime, with errors that explain how to enable it.
 
 use std::fmt;
 use std::fs;
@@ -10,16 +10,20 @@ use io_uring::{Probe, opcode};
 
 use crate::{OpenMode, cold, ring, sys};
 
-/// What glommio demands of RLIMIT_MEMLOCK, in bytes, whatever the user.
+/// The smallest RLIMIT_MEMLOCK that glommio accepts, in bytes, even for root.
 const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
-const DIRECT_PROBE: &str = ".direct-io-probe";
+/// The name of the temporary file that tests a directory for direct I/O.
+const DIRECT_PROBE/*>DIRECT_IO_PROBE_FILE*/: &str = ".direct-io-probe";
 
-/// Which implementation of the seam.
+/// The runtimes on which cores can run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum RuntimeKind {
+    /// Our own executor on io_uring.
     #[default]
     Ring,
+    /// Glommio's executor, which also uses io_uring.
     Glommio,
+    /// Our own executor on epoll and disk threads, for hosts that refuse io_uring.
     Epoll,
 }
 
@@ -33,17 +37,18 @@ impl fmt::Display for RuntimeKind {
     }
 }
 
-/// What [`choose_runtime`] has found.
+/// The runtime that [`choose_runtime`] has selected.
 #[derive(Debug)]
 #[must_use]
-pub enum Choice {
-    /// The one that was named, or the ring.
-    Wanted(RuntimeKind),
-    /// Epoll, because the ring lacks this.
+pub enum Choice/*>RuntimeChoice*/ {
+    /// The configured runtime, or the ring if none was configured.
+    Wanted/*>Preferred*/(RuntimeKind),
+    /// The epoll runtime, because the ring is unavailable for this reason.
     Fallback(Missing),
 }
 
 impl Choice {
+    /// Returns the runtime to start.
     pub fn kind(&self) -> RuntimeKind {
         match self {
             Choice::Wanted(kind) => *kind,
@@ -52,33 +57,34 @@ impl Choice {
     }
 }
 
-/// What the host does not give us. Its text says how to allow it.
+/// The reason why this host can't run a runtime or store data. Its message explains the remedy.
 #[derive(Debug)]
-pub enum Missing {
-    /// The kernel was built without io_uring, or a filter says so.
-    IoUring,
-    /// `kernel.io_uring_disabled` is 1 (only for privileged processes) or 2 (for all).
-    Enabled { level: u32 },
-    /// Refused though not disabled: a seccomp filter or a security module.
-    Permission,
-    /// The kernel has io_uring, but too little of it.
-    Kernel { release: String },
-    /// No memory for a ring: most likely it counts against RLIMIT_MEMLOCK.
-    RingMemory,
+pub enum Missing/*>ProbeError*/ {
+    /// The kernel was built without io_uring, or a seccomp filter makes it appear so.
+    IoUring/*>NoIoUring*/,
+    /// `kernel.io_uring_disabled` is 1 (only privileged processes may use io_uring) or 2 (none
+    /// may).
+    Enabled/*>IoUringDisabled*/ { level: u32 },
+    /// A seccomp filter or a security module denies io_uring, although it is enabled.
+    Permission/*>IoUringDenied*/,
+    /// The kernel's io_uring lacks operations or features that are needed.
+    Kernel/*>KernelTooOld*/ { release: String },
+    /// A ring can't be allocated, most likely because it counts against RLIMIT_MEMLOCK.
+    RingMemory/*>NoRingMemory*/,
     /// RLIMIT_MEMLOCK is too low for glommio.
-    Memlock { limit_bytes: u64, needed_bytes: u64 },
-    /// The file system of this folder has no O_DIRECT.
-    DirectIo { folder: PathBuf },
-    /// Something else went wrong while looking.
+    Memlock/*>MemlockTooLow*/ { limit_bytes: u64, needed_bytes: u64 },
+    /// The file system of this directory doesn't support O_DIRECT.
+    DirectIo/*>NoDirectIo*/ { folder/*>dir*/: PathBuf },
+    /// The probe itself failed for an unrelated reason.
     Other {
-        looking_at: String,
+        looking_at/*>operation*/: String,
         source: io::Error,
     },
 }
 
 impl Missing {
-    /// Whether the epoll runtime does without it.
-    pub fn is_of_io_uring(&self) -> bool {
+    /// Whether the problem is specific to io_uring, so that the epoll runtime avoids it.
+    pub fn is_of_io_uring/*>concerns_io_uring*/(&self) -> bool {
         !matches!(self, Missing::DirectIo { .. } | Missing::Other { .. })
     }
 }
@@ -93,13 +99,13 @@ impl fmt::Display for Missing {
                  container allow io_uring_setup, io_uring_enter and io_uring_register"
             ),
             Missing::Enabled { level } => {
-                let whom = match level {
+                let scope = match level {
                     1 => "for all but privileged processes",
                     _ => "for every process",
                 };
                 write!(
                     f,
-                    "io_uring is disabled on this host {whom} (kernel.io_uring_disabled = \
+                    "io_uring is disabled on this host {scope} (kernel.io_uring_disabled = \
                      {level}). Allow it as root with `sysctl -w kernel.io_uring_disabled=0`, and \
                      keep it with that line in /etc/sysctl.d/99-corelog.conf; or with `corelog \
                      tune apply`"
@@ -136,13 +142,13 @@ impl fmt::Display for Missing {
                 needed_bytes / 1024,
                 needed_bytes / 1024
             ),
-            Missing::DirectIo { folder } => write!(
+            Missing::DirectIo { folder: dir } => write!(
                 f,
                 "the file system of {} has no direct I/O, without which nothing can be flushed at \
                  the disk's speed. Put the data on ext4 or XFS",
-                folder.display()
+                dir.display()
             ),
-            Missing::Other { looking_at, source } => write!(f, "{looking_at}: {source}"),
+            Missing::Other { looking_at: operation, source } => write!(f, "{operation}: {source}"),
         }
     }
 }
@@ -156,52 +162,56 @@ impl std::error::Error for Missing {
     }
 }
 
-/// The runtime that was named, if it can work here. If none was named: the ring, or epoll where the host refuses that.
+/// Selects the `configured` runtime if it works on this host. Without one, it selects the ring, or
+/// epoll if the host refuses io_uring.
 ///
 /// # Errors
-/// What the named runtime lacks, or a failure that says nothing about io_uring, such as too few descriptors.
-pub fn choose_runtime(named: Option<RuntimeKind>) -> Result<Choice, Missing> {
-    choose(named, probe)
+/// The reason why the configured runtime can't work, or a failure that is unrelated to io_uring,
+/// such as a lack of descriptors.
+pub fn choose_runtime(configured: Option<RuntimeKind>) -> Result<Choice, Missing> {
+    choose(configured, probe)
 }
 
-fn choose(
-    named: Option<RuntimeKind>,
+/// Selects a runtime as [`choose_runtime`] does, with a probe that tests can replace.
+fn choose/*>choose_with_probe*/(
+    configured: Option<RuntimeKind>,
     probe: impl FnOnce(RuntimeKind) -> Result<(), Missing>,
 ) -> Result<Choice, Missing> {
-    let wanted = named.unwrap_or_default();
-    match probe(wanted) {
-        Ok(()) => Ok(Choice::Wanted(wanted)),
-        Err(missing) if named.is_none() && missing.is_of_io_uring() => {
-            Ok(Choice::Fallback(missing))
+    let preferred = configured.unwrap_or_default();
+    match probe(preferred) {
+        Ok(()) => Ok(Choice::Wanted(preferred)),
+        Err(probe_error) if configured.is_none() && probe_error.is_of_io_uring() => {
+            Ok(Choice::Fallback(probe_error))
         }
-        Err(missing) => Err(missing),
+        Err(probe_error) => Err(probe_error),
     }
 }
 
-/// Whether a runtime can work here. Call it before `start`: glommio panics where this refuses.
+/// Checks that a runtime can work on this host. Call it before `start`, because glommio panics
+/// where this check fails.
 pub fn probe(runtime: RuntimeKind) -> Result<(), Missing> {
-    // No call of io_uring is even tried: a seccomp filter may kill the process for it.
+    // Don't even try io_uring, because a seccomp filter may kill the process for that.
     if runtime == RuntimeKind::Epoll {
         return Ok(());
     }
     let refused = |error| explain(error, disabled_level());
-    // As large as a core's, because some kernels count it as locked memory.
+    // The ring is as large as a core's, because some kernels count it as locked memory.
     let ring = ring::build().map_err(refused)?;
-    let mut known = Probe::new();
-    let asked = ring.submitter().register_probe(&mut known);
+    let mut opcodes = Probe::new();
+    let registered = ring.submitter().register_probe(&mut opcodes);
     // A filter may refuse any one of the three calls.
-    asked.and_then(|()| ring.submit()).map_err(refused)?;
-    // OP_SOCKET came with 5.19, as multishot accept did, which cannot be asked for by itself.
-    let complete = known.is_supported(opcode::MsgRingData::CODE)
-        && known.is_supported(opcode::Socket::CODE)
+    registered.and_then(|()| ring.submit()).map_err(refused)?;
+    // Multishot accept can't be probed. It came with Linux 5.19, as did OP_SOCKET.
+    let is_supported = opcodes.is_supported(opcode::MsgRingData::CODE)
+        && opcodes.is_supported(opcode::Socket::CODE)
         && ring.params().is_feature_ext_arg()
         && ring.params().is_feature_nodrop();
-    if !complete {
+    if !is_supported {
         return Err(too_old());
     }
     if runtime == RuntimeKind::Glommio {
         let limit_bytes = sys::memlock_bytes().map_err(|source| Missing::Other {
-            looking_at: "look at RLIMIT_MEMLOCK".into(),
+            looking_at: "read RLIMIT_MEMLOCK".into(),
             source,
         })?;
         check_memlock(limit_bytes)?;
@@ -209,6 +219,7 @@ pub fn probe(runtime: RuntimeKind) -> Result<(), Missing> {
     Ok(())
 }
 
+/// Checks that this limit on locked memory is enough for glommio.
 fn check_memlock(limit_bytes: u64) -> Result<(), Missing> {
     if limit_bytes < MEMLOCK_BYTES_MIN {
         return Err(Missing::Memlock {
@@ -219,24 +230,26 @@ fn check_memlock(limit_bytes: u64) -> Result<(), Missing> {
     Ok(())
 }
 
-/// None where the kernel does not have the switch (before 6.6).
-fn disabled_level() -> Option<u32> {
+/// Reads `kernel.io_uring_disabled`. Returns `None` on kernels before 6.6, which lack it.
+fn disabled_level/*>io_uring_disabled_level*/() -> Option<u32> {
     let text = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok()?;
     text.trim().parse().ok()
 }
 
-fn too_old() -> Missing {
+/// Returns the error for an outdated kernel, with the release of the running one.
+fn too_old/*>kernel_too_old*/() -> Missing {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     Missing::Kernel {
         release: release.trim().into(),
     }
 }
 
-fn explain(source: io::Error, disabled: Option<u32>) -> Missing {
+/// Derives the likely cause of an io_uring error from its code and `kernel.io_uring_disabled`.
+fn explain/*>classify_ring_error*/(source: io::Error, disabled: Option<u32>) -> Missing {
     match (source.raw_os_error(), disabled) {
         (Some(libc::ENOSYS), None) => Missing::IoUring,
         (Some(libc::EPERM | libc::EACCES), Some(level @ 1..)) => Missing::Enabled { level },
-        // A kernel with the switch has io_uring, so ENOSYS is a filter's answer, such as Podman's.
+        // A kernel with that setting has io_uring, so ENOSYS comes from a filter, such as Podman's.
         (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) => Missing::Permission,
         (Some(libc::EINVAL), _) => too_old(),
         (Some(libc::ENOMEM), _) => Missing::RingMemory,
@@ -247,50 +260,51 @@ fn explain(source: io::Error, disabled: Option<u32>) -> Missing {
     }
 }
 
-/// Whether files in `folder`, which exists, can be opened for direct I/O. Leaves nothing behind.
-pub fn probe_direct_io(folder: &Path) -> Result<(), Missing> {
-    let path = folder.join(DIRECT_PROBE);
-    // One may be left from a crash.
+/// Checks that files in the existing directory `dir` can be opened for direct I/O. It leaves no
+/// file behind.
+pub fn probe_direct_io(dir: &Path) -> Result<(), Missing> {
+    let path = dir.join(DIRECT_PROBE);
+    // A crash may have left the probe file behind.
     let _ = fs::remove_file(&path);
     let opened = cold::open(&path, OpenMode::CreateNew);
     // A file system may create the file and refuse the flag.
     let _ = fs::remove_file(&path);
-    // A folder of a node that has served goes on without space or inodes for one more file.
+    // A node that already has data must start even without space or inodes for another file.
     let opened = match opened {
-        Err(error) if is_full(&error) => open_any(folder).unwrap_or(Err(error)),
+        Err(error) if is_full(&error) => open_any(dir).unwrap_or(Err(error)),
         other => other,
     };
     match opened {
         Ok(_) => Ok(()),
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Err(Missing::DirectIo {
-            folder: folder.to_path_buf(),
+            folder: dir.to_path_buf(),
         }),
         Err(source) => Err(Missing::Other {
-            looking_at: format!("create a file in {}", folder.display()),
+            looking_at: format!("create a file in {}", dir.display()),
             source,
         }),
     }
 }
 
-fn is_full(error: &io::Error) -> bool {
+fn is_full/*>is_disk_full*/(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
-/// Opens some file of the folder; None if it has none.
-fn open_any(folder: &Path) -> Option<io::Result<(OwnedFd, u32)>> {
-    let entries = fs::read_dir(folder).ok()?.flatten();
+/// Opens an arbitrary file in `dir` for direct I/O. Returns `None` if there is no file.
+fn open_any/*>open_any_file*/(dir: &Path) -> Option<io::Result<(OwnedFd, u32)>> {
+    let entries = fs::read_dir(dir).ok()?.flatten();
     let mut files = entries.filter(|e| e.file_type().is_ok_and(|kind| kind.is_file()));
     Some(cold::open(&files.next()?.path(), OpenMode::Read))
 }
 
-/// Whether what is written to this folder stays in memory: the file system is tmpfs or ramfs. They
-/// take direct I/O and flushes, and keep nothing when power fails.
-pub fn is_memory(folder: &Path) -> io::Result<bool> {
-    sys::is_memory(folder)
+/// Whether `dir` is on tmpfs or ramfs. These accept direct I/O and flushes, but lose everything
+/// when the power fails.
+pub fn is_memory/*>is_memory_backed*/(dir: &Path) -> io::Result<bool> {
+    sys::is_memory(dir)
 }
 
-/// Raises how many descriptors this process may have to `wanted`, or to what the host allows if
-/// that is less. Returns what it may have now; never lowers it.
+/// Raises this process's limit on open descriptors to `wanted`, or to the hard limit if that is
+/// lower. Returns the resulting limit, and never lowers it.
 pub fn raise_descriptor_limit(wanted: u64) -> io::Result<u64> {
     sys::raise_descriptor_limit(wanted)
 }
@@ -302,18 +316,18 @@ mod tests {
     #[test]
     fn this_host_is_allowed() {
         probe(RuntimeKind::Ring).unwrap();
-        let folder = crate::real_host::scratch();
-        probe_direct_io(folder.path()).unwrap();
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        let dir = crate::real_host::scratch();
+        probe_direct_io(dir.path()).unwrap();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
-    fn check(error: i32, disabled: Option<u32>, says: &str) {
+    fn check(error: i32, disabled: Option<u32>, expected_text: &str) {
         let text = explain(io::Error::from_raw_os_error(error), disabled).to_string();
-        assert!(text.contains(says), "{text}");
+        assert!(text.contains(expected_text), "{text}");
     }
 
     #[test]
-    fn refusals_are_told_apart() {
+    fn refusals_are_distinguished() {
         check(libc::EPERM, Some(2), "for every process");
         check(libc::EPERM, Some(1), "privileged");
         check(libc::EPERM, Some(1), "sysctl -w kernel.io_uring_disabled=0");
@@ -335,16 +349,16 @@ mod tests {
     #[test]
     fn epoll_is_taken_only_if_none_is_named_and_io_uring_is_refused() {
         use RuntimeKind::{Epoll, Glommio, Ring};
-        let check = |named, error: Option<i32>, expected| {
+        let check = |configured, error: Option<i32>, expected| {
             let refusal = error.map(|code| explain(io::Error::from_raw_os_error(code), None));
-            let chosen = choose(named, |_| refusal.map_or(Ok(()), Err));
+            let chosen = choose(configured, |_| refusal.map_or(Ok(()), Err));
             let kind = chosen.ok().map(|choice| choice.kind());
-            assert_eq!(kind, expected, "{named:?}, {error:?}");
+            assert_eq!(kind, expected, "{configured:?}, {error:?}");
         };
         check(None, None, Some(Ring));
         check(None, Some(libc::EMFILE), None);
-        for named in [Ring, Glommio, Epoll] {
-            check(Some(named), None, Some(named));
+        for configured in [Ring, Glommio, Epoll] {
+            check(Some(configured), None, Some(configured));
         }
         for error in [
             libc::EPERM,
@@ -360,11 +374,11 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_without_direct_io_or_without_itself_is_told() {
+    fn a_missing_directory_or_one_without_direct_io_is_reported() {
         // procfs takes no files at all.
-        let missing = probe_direct_io(Path::new("/proc")).unwrap_err();
+        let probe_error = probe_direct_io(Path::new("/proc")).unwrap_err();
         assert!(matches!(
-            missing,
+            probe_error,
             Missing::Other { .. } | Missing::DirectIo { .. }
         ));
         let text = probe_direct_io(Path::new("/no/such"))
@@ -375,19 +389,19 @@ mod tests {
 
     #[test]
     fn some_file_is_opened_where_none_can_be_made() {
-        let folder = crate::real_host::scratch();
-        fs::create_dir(folder.path().join("inner")).unwrap();
-        assert!(open_any(folder.path()).is_none());
-        fs::write(folder.path().join("LOCK"), "").unwrap();
-        open_any(folder.path()).unwrap().unwrap();
+        let dir = crate::real_host::scratch();
+        fs::create_dir(dir.path().join("inner")).unwrap();
+        assert!(open_any(dir.path()).is_none());
+        fs::write(dir.path().join("LOCK"), "").unwrap();
+        open_any(dir.path()).unwrap().unwrap();
         assert!(is_full(&io::Error::from_raw_os_error(libc::ENOSPC)));
         assert!(!is_full(&io::Error::from_raw_os_error(libc::EINVAL)));
     }
 
     #[test]
-    fn memory_is_told_from_a_disk() {
-        let folder = crate::real_host::scratch();
-        assert!(!is_memory(folder.path()).unwrap());
+    fn memory_is_distinguished_from_a_disk() {
+        let dir = crate::real_host::scratch();
+        assert!(!is_memory(dir.path()).unwrap());
         assert!(is_memory(Path::new("/no/such")).is_err());
         if fs::read_to_string("/proc/mounts").is_ok_and(|m| m.contains(" /dev/shm tmpfs")) {
             assert!(is_memory(Path::new("/dev/shm")).unwrap());

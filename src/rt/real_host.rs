@@ -1,4 +1,4 @@
-//! What the harnesses of the real runtimes share, in tests.
+//! Test helpers for the runtimes that run on the real host.
 
 use std::any::Any;
 use std::fs;
@@ -16,20 +16,20 @@ use futures_lite::FutureExt;
 use crate::conformance::Harness;
 use crate::{AlignedBuf, CorePlan, OpenMode, Options, Runtime, RuntimeKind, start, sys};
 
-/// The harness of the three real runtimes.
+/// The conformance harness for the three real runtimes.
 pub(crate) struct RealHost {
     kind: RuntimeKind,
     options: Options,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl RealHost {
     pub(crate) fn new(kind: RuntimeKind, options: Options) -> Self {
-        let folder = scratch();
+        let dir = scratch();
         Self {
             kind,
             options,
-            folder,
+            dir,
         }
     }
 }
@@ -40,7 +40,7 @@ impl Harness for RealHost {
         F: Fn(Runtime) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = ()> + 'static,
     {
-        // The first panic of a main future is brought over to the thread of the test.
+        // The first panic of a main future is resumed on the test's thread.
         let (caught, panics) = mpsc::channel();
         let main = move |rt| {
             let main = main(rt);
@@ -59,22 +59,22 @@ impl Harness for RealHost {
         }
     }
 
-    fn folder(&self) -> PathBuf {
-        self.folder.path().join("files")
+    fn dir(&self) -> PathBuf {
+        self.dir.path().join("files")
     }
 
-    /// Needs a process of its own.
+    /// Lowers the descriptor limit and uses it up, so the test needs a process of its own.
     fn exhaust_descriptors(_: &Runtime) -> Box<dyn Any> {
         sys::lower_descriptor_limit(256).unwrap();
-        let mut held = Vec::new();
+        let mut open_files = Vec::new();
         while let Ok(file) = fs::File::open("/dev/null") {
-            held.push(file);
+            open_files.push(file);
         }
-        Box::new(held)
+        Box::new(open_files)
     }
 }
 
-/// Pinned to the CPUs in turn.
+/// Returns plans that pin the cores to the allowed CPUs, round-robin.
 fn plans(cores: u16) -> Vec<CorePlan> {
     let cpus = crate::allowed_cpus();
     (0..cores)
@@ -85,17 +85,18 @@ fn plans(cores: u16) -> Vec<CorePlan> {
         .collect()
 }
 
-/// An empty folder on the disk that holds the build: a temporary file system may be in memory.
-pub(crate) fn scratch() -> tempfile::TempDir {
+/// Creates an empty directory on the disk that holds the build, because the default temporary
+/// directory may be in memory.
+pub(crate) fn scratch/*>scratch_dir*/() -> tempfile::TempDir {
     let program = std::env::current_exe().unwrap();
     tempfile::tempdir_in(program.parent().unwrap()).unwrap()
 }
 
-/// The kernel cuts a write at the limit of a file's size, and refuses the next one. The first part
-/// is written, the second is tried, and its failure is told. Needs a process of its own.
-pub(crate) fn a_short_write_is_continued_and_its_failure_told(harness: &impl Harness) {
+/// The kernel shortens a write at the file size limit, and refuses the next one. So the first part
+/// is written, the second is attempted, and its failure is reported. Needs a process of its own.
+pub(crate) fn a_short_write_is_continued_and_its_failure_reported(harness: &impl Harness) {
     sys::limit_file_bytes(2 * 4096).unwrap();
-    let path = harness.folder().join("short");
+    let path = harness.dir().join("short");
     harness.run(1, move |rt| {
         let path = path.clone();
         async move {
@@ -108,7 +109,7 @@ pub(crate) fn a_short_write_is_continued_and_its_failure_told(harness: &impl Har
             assert_eq!(file.bytes().await.unwrap(), 2 * 4096);
             let (result, _) = file.write(buf, 0).await;
             assert_eq!(result.unwrap_err().kind(), ErrorKind::FileTooLarge);
-            // What fits is written as ever.
+            // A write within the limit still succeeds.
             let mut small = AlignedBuf::with_capacity(4096);
             small.set_len(4096);
             file.commit(small, 4096).await.0.unwrap();
@@ -116,11 +117,12 @@ pub(crate) fn a_short_write_is_continued_and_its_failure_told(harness: &impl Har
     });
 }
 
-const MARK: &str = "CORELOG_TEST_ALONE";
+/// The environment variable that marks the child process of an isolated test.
+const MARK/*>CHILD_ENV_VAR*/: &str = "CORELOG_TEST_ALONE";
 
-/// Runs one test of this binary in a process of its own: calls `test` in the child. None there,
-/// what became of the child in the parent.
-fn in_child(name: &str, test: impl FnOnce()) -> Option<Output> {
+/// Runs the test `name` of this binary in a child process, which calls `test`. Returns the child's
+/// output in the parent, and `None` in the child.
+fn in_child/*>run_in_child*/(name: &str, test: impl FnOnce()) -> Option<Output> {
     if std::env::var_os(MARK).is_some() {
         test();
         return None;
@@ -132,21 +134,21 @@ fn in_child(name: &str, test: impl FnOnce()) -> Option<Output> {
     Some(child.unwrap())
 }
 
-fn text(child: &Output) -> String {
+fn text/*>output_text*/(child: &Output) -> String {
     let out = String::from_utf8_lossy(&child.stdout);
     format!("{out}\n{}", String::from_utf8_lossy(&child.stderr))
 }
 
-/// A test that needs a process of its own and passes there.
-pub(crate) fn alone(name: &str, test: impl FnOnce()) {
+/// Runs a test in its own process, and asserts that it passes.
+pub(crate) fn alone/*>assert_passes_in_child*/(name: &str, test: impl FnOnce()) {
     if let Some(child) = in_child(name, test) {
         assert!(child.status.success(), "{}", text(&child));
         assert!(text(&child).contains("1 passed"), "the name is wrong");
     }
 }
 
-/// A test that ends its process with an abort, and says why.
-pub(crate) fn aborts(name: &str, test: impl FnOnce()) {
+/// Runs a test in its own process, and asserts that it aborts with the message for a panic.
+pub(crate) fn aborts/*>assert_aborts_in_child*/(name: &str, test: impl FnOnce()) {
     if let Some(child) = in_child(name, test) {
         assert_eq!(
             child.status.signal(),

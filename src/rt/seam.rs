@@ -1,4 +1,4 @@
-//! What the handles and their backends both name.
+//! The types that the handles and their backends share.
 
 use std::future::Future;
 use std::io;
@@ -8,50 +8,57 @@ use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
 
-/// A future on the heap.
+/// A boxed future that need not be `Send`.
 ///
-/// The body of an `async fn` is compiled in each crate that awaits it, with all that it awaits or spawns. So a public
-/// function with much behind it, and no record passing through it, returns this: it is then compiled once.
+/// The body of an `async fn` is compiled in each crate that awaits it, with everything that it
+/// awaits or spawns. So a large public function that is not on the path of records returns this
+/// type, and is compiled once.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
+/// The access with which a file is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpenMode {
+    /// Opens an existing file for reading.
     Read,
+    /// Opens an existing file for reading and writing.
     ReadWrite,
-    /// Read and write; creates an empty file, and fails with `AlreadyExists` if there is one.
+    /// Creates an empty file for reading and writing. Fails with `AlreadyExists` if there is one.
     CreateNew,
 }
 
+/// A file or subdirectory in a directory listing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DirEntry {
-    /// The name without the folder.
+    /// The name, without the directory's path.
     pub name: PathBuf,
     pub is_dir: bool,
+    /// The length of the file.
     pub bytes: u64,
 }
 
-/// Of the file system that a path is on.
+/// The size and the free space of a file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Space {
+pub struct Space/*>FileSystemSpace*/ {
+    /// The space that is available to this process.
     pub free_bytes: u64,
     pub total_bytes: u64,
     /// The part of the total that is unused, but not available to this process.
     pub reserved_bytes: u64,
 }
 
-/// A connected socket with TCP_NODELAY, or TLS on one. Clones share it; one may receive while another sends.
-/// At most one `recv` and one `send` at a time.
+/// A connected socket with TCP_NODELAY, or TLS on one. Clones share it; one may receive while
+/// another sends. At most one `recv` and one `send` at a time.
 pub trait Stream: Clone + 'static {
     fn peer_addr(&self) -> SocketAddr;
-    /// Appends what has arrived to `buf`, at most its spare capacity, which must not be 0.
-    /// Returns how many bytes were appended; 0 means that the peer has closed.
+    /// Appends the bytes that have arrived to `buf`, up to its spare capacity, which must not be 0.
+    /// Returns their number. 0 means that the peer has closed the connection.
     fn recv(&self, buf: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static;
-    /// Sends all parts in order, gathered, without copying them.
+    /// Sends all parts in order with vectored writes, without copying them.
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static;
     /// Shuts down both directions: a pending `recv` ends. Idempotent.
     fn close(&self);
 }
 
-/// So many writes and flushes of a core wait for the disk at once, and none for a thread. The log starts fewer, so a commit
-/// of its journal never queues behind the others.
-pub const WRITES_MAX: usize = 128;
+/// The number of writes and flushes that a core can have in flight without one waiting for a
+/// thread. The log starts fewer, so a commit of its journal never queues behind the others.
+pub const WRITES_MAX/*>CONCURRENT_WRITES_MAX*/: usize = 128;

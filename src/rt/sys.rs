@@ -16,17 +16,21 @@ use corelog_base::{Monotonic, TimestampMs};
 
 use crate::Space;
 
-/// How many connections the kernel holds for a listener before it is asked for them.
+/// The most connections that the kernel queues for a listener until they are accepted.
 const BACKLOG: libc::c_int = 1024;
+/// The type that `statfs` reports for ramfs.
+const RAMFS_MAGIC: i64 = 0x8584_58f6;
 
-pub(crate) fn check(result: libc::c_int) -> io::Result<libc::c_int> {
+/// Returns a system call's result, or the error in `errno` if the result is negative.
+pub(crate) fn check/*>check_errno*/(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
     Ok(result)
 }
 
-/// CLOCK_BOOTTIME. Unlike CLOCK_MONOTONIC it goes on while the machine is suspended, so leases end on time.
+/// Reads CLOCK_BOOTTIME. Unlike CLOCK_MONOTONIC, it advances while the machine is suspended, so
+/// leases expire on time.
 pub(crate) fn monotonic() -> Monotonic {
     let time = clock(libc::CLOCK_BOOTTIME);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
@@ -34,20 +38,21 @@ pub(crate) fn monotonic() -> Monotonic {
     Monotonic(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// The CPU time of the calling thread, in the kernel too.
-pub(crate) fn thread_time() -> Duration {
+/// Returns the CPU time of the calling thread, including its time in the kernel.
+pub(crate) fn thread_time/*>thread_cpu_time*/() -> Duration {
     let time = clock(libc::CLOCK_THREAD_CPUTIME_ID);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// CLOCK_REALTIME.
+/// Reads the wall clock, CLOCK_REALTIME.
 pub(crate) fn wall() -> TimestampMs {
     let time = clock(libc::CLOCK_REALTIME);
     TimestampMs(time.tv_sec * 1000 + time.tv_nsec / 1_000_000)
 }
 
-fn clock(id: libc::clockid_t) -> libc::timespec {
+/// Calls `clock_gettime` for a clock that must exist.
+fn clock/*>read_clock*/(id: libc::clockid_t) -> libc::timespec {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
@@ -58,13 +63,14 @@ fn clock(id: libc::clockid_t) -> libc::timespec {
     time
 }
 
-/// Makes the calling thread one that never preempts another when it wakes, and so much nicer than the main thread.
-pub(crate) fn lower_priority(steps: libc::c_int) -> io::Result<()> {
-    // SAFETY: the parameters are integers, for which zero is valid, and the pointer is to a live local. On Linux, 0 is
-    // the calling thread, and the id of the process is its main thread.
+/// Sets the calling thread's nice value to that of the main thread plus `nice_increment`. It also
+/// selects SCHED_BATCH, so that the thread never preempts another when it wakes.
+pub(crate) fn lower_priority(nice_increment: libc::c_int) -> io::Result<()> {
+    // SAFETY: the parameters are integers, for which zero is valid, and the pointer is to a live
+    // local. On Linux, 0 is the calling thread, and the id of the process is its main thread.
     unsafe {
         let nice = libc::getpriority(libc::PRIO_PROCESS, std::process::id());
-        let lowered = check(libc::setpriority(libc::PRIO_PROCESS, 0, nice + steps));
+        let lowered = check(libc::setpriority(libc::PRIO_PROCESS, 0, nice + nice_increment));
         let parameters: libc::sched_param = zeroed();
         check(libc::sched_setscheduler(
             0,
@@ -76,21 +82,23 @@ pub(crate) fn lower_priority(steps: libc::c_int) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets the calling thread run on the CPUs of the main thread: without those of `avoided`, if that leaves any.
-pub(crate) fn run_beside(avoided: &[usize]) -> io::Result<()> {
-    const BYTES: usize = size_of::<libc::cpu_set_t>();
-    // SAFETY: a set is an array of integers, the pointers are to live locals of that size, and each CPU is within it.
+/// Sets the calling thread's affinity to the main thread's CPUs without `avoided`. If that leaves
+/// none, it uses all of them.
+pub(crate) fn run_beside/*>set_affinity_avoiding*/(avoided: &[usize]) -> io::Result<()> {
+    const BYTES/*>CPU_SET_BYTES*/: usize = size_of::<libc::cpu_set_t>();
+    // SAFETY: a set is an array of integers, the pointers are to live locals of that size, and each
+    // CPU is within it.
     unsafe {
-        let mut all: libc::cpu_set_t = zeroed();
-        check(libc::sched_getaffinity(libc::getpid(), BYTES, &raw mut all))?;
-        let mut spare = all;
+        let mut allowed: libc::cpu_set_t = zeroed();
+        check(libc::sched_getaffinity(libc::getpid(), BYTES, &raw mut allowed))?;
+        let mut spare = allowed;
         for cpu in avoided.iter().filter(|cpu| **cpu < 8 * BYTES) {
             libc::CPU_CLR(*cpu, &mut spare);
         }
         let chosen = if libc::CPU_COUNT(&spare) > 0 {
             spare
         } else {
-            all
+            allowed
         };
         check(libc::sched_setaffinity(0, BYTES, &raw const chosen))?;
     }
@@ -103,7 +111,8 @@ pub(crate) fn yield_cpu() {
     unsafe { libc::sched_yield() };
 }
 
-/// What statx says of direct I/O, in bytes; None where kernel or file system do not say.
+/// Returns the alignment that statx reports for direct I/O, in bytes. Returns `None` if the kernel
+/// or the file system doesn't report it.
 pub(crate) fn direct_io_alignment(file: &File) -> Option<u32> {
     let mut stat = MaybeUninit::<libc::statx>::zeroed();
     // SAFETY: the descriptor is open, the path is an empty C string as AT_EMPTY_PATH wants, and
@@ -126,6 +135,7 @@ pub(crate) fn direct_io_alignment(file: &File) -> Option<u32> {
         .then(|| stat.stx_dio_offset_align.max(stat.stx_dio_mem_align))
 }
 
+/// Returns the size and free space of the file system that contains `path`.
 pub(crate) fn space(path: &Path) -> io::Result<Space> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = MaybeUninit::<libc::statvfs>::zeroed();
@@ -143,21 +153,21 @@ pub(crate) fn space(path: &Path) -> io::Result<Space> {
     })
 }
 
-/// Whether the file system of a path is one in memory.
-pub(crate) fn is_memory(path: &Path) -> io::Result<bool> {
-    const KINDS: [i64; 2] = [libc::TMPFS_MAGIC, 0x8584_58f6]; // the other is ramfs
+/// Whether `path` is on tmpfs or ramfs.
+pub(crate) fn is_memory/*>is_memory_backed*/(path: &Path) -> io::Result<bool> {
+    const MEMORY_FILE_SYSTEMS: [i64; 2] = [libc::TMPFS_MAGIC, RAMFS_MAGIC];
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = MaybeUninit::<libc::statfs>::zeroed();
     // SAFETY: the path ends in a zero and the result has room for a statfs.
     check(unsafe { libc::statfs(path.as_ptr(), stat.as_mut_ptr()) })?;
     // SAFETY: every bit pattern is a statfs, and it was zeroed before.
     let stat = unsafe { stat.assume_init() };
-    Ok(KINDS.contains(&stat.f_type))
+    Ok(MEMORY_FILE_SYSTEMS.contains(&stat.f_type))
 }
 
-/// Gives a file blocks of its own for those that it shares with copies of it. Nothing to do where the
-/// file system does not share blocks.
-pub(crate) fn unshare(file: &File) -> io::Result<()> {
+/// Gives a file private copies of the blocks that it shares with other files. Does nothing if the
+/// file system doesn't share blocks.
+pub(crate) fn unshare/*>unshare_blocks*/(file: &File) -> io::Result<()> {
     let bytes = file.metadata()?.len();
     if bytes == 0 {
         return Ok(());
@@ -173,7 +183,7 @@ pub(crate) fn unshare(file: &File) -> io::Result<()> {
     }
 }
 
-/// The length of an open file, in bytes.
+/// Returns the length of an open file.
 pub(crate) fn file_bytes(file: BorrowedFd<'_>) -> io::Result<u64> {
     u64::try_from(fstat(file)?.st_size).map_err(io::Error::other)
 }
@@ -183,6 +193,7 @@ pub(crate) fn is_unlinked(file: BorrowedFd<'_>) -> bool {
     fstat(file).is_ok_and(|stat| stat.st_nlink == 0)
 }
 
+/// Returns the metadata of an open file.
 fn fstat(file: BorrowedFd<'_>) -> io::Result<libc::stat> {
     let mut stat = MaybeUninit::<libc::stat>::zeroed();
     // SAFETY: the descriptor is open and the result has room for a stat.
@@ -191,23 +202,24 @@ fn fstat(file: BorrowedFd<'_>) -> io::Result<libc::stat> {
     Ok(unsafe { stat.assume_init() })
 }
 
-/// A counter that other threads add to, to wake the core that reads it.
-pub(crate) fn event() -> io::Result<OwnedFd> {
+/// Creates a non-blocking eventfd, which other threads signal to wake a core.
+pub(crate) fn event/*>create_eventfd*/() -> io::Result<OwnedFd> {
     // SAFETY: takes no pointers.
     let fd = check(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) })?;
     // SAFETY: just made, owned by nobody else.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Adds one to the counter. A full counter wakes as well, so that a refusal needs no care.
-pub(crate) fn signal(event: &OwnedFd) {
-    let one = 1u64.to_ne_bytes();
+/// Increments an eventfd's counter. Errors are ignored, because a full counter wakes the reader
+/// too.
+pub(crate) fn signal/*>signal_eventfd*/(eventfd: &OwnedFd) {
+    let increment = 1u64.to_ne_bytes();
     // SAFETY: eight readable bytes.
-    unsafe { libc::write(event.as_raw_fd(), one.as_ptr().cast(), one.len()) };
+    unsafe { libc::write(eventfd.as_raw_fd(), increment.as_ptr().cast(), increment.len()) };
 }
 
-/// An address in the kernel's shape.
-pub(crate) struct RawAddress {
+/// A socket address in the layout that system calls expect.
+pub(crate) struct RawAddress/*>RawSocketAddr*/ {
     storage: libc::sockaddr_storage,
     len: libc::socklen_t,
 }
@@ -255,13 +267,13 @@ impl RawAddress {
         (&raw const self.storage).cast()
     }
 
-    /// In bytes.
+    /// Returns the length of the address in bytes.
     pub(crate) fn len(&self) -> libc::socklen_t {
         self.len
     }
 }
 
-/// A TCP socket of the address' family.
+/// Creates an unbound TCP socket for the address family of `address`.
 pub(crate) fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
     let family = match address {
         SocketAddr::V4(_) => libc::AF_INET,
@@ -273,15 +285,16 @@ pub(crate) fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-fn set_flag(socket: &OwnedFd, level: libc::c_int, name: libc::c_int, on: bool) -> io::Result<()> {
-    let on = libc::c_int::from(on);
+/// Sets a boolean socket option.
+fn set_flag/*>set_socket_flag*/(socket: &OwnedFd, level: libc::c_int, name: libc::c_int, enabled: bool) -> io::Result<()> {
+    let enabled = libc::c_int::from(enabled);
     // SAFETY: the value is a live c_int and its size is given.
     check(unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
             level,
             name,
-            (&raw const on).cast(),
+            (&raw const enabled).cast(),
             size_of::<libc::c_int>() as libc::socklen_t,
         )
     })?;
@@ -292,14 +305,15 @@ pub(crate) fn set_nodelay(socket: &OwnedFd) -> io::Result<()> {
     set_flag(socket, libc::IPPROTO_TCP, libc::TCP_NODELAY, true)
 }
 
-pub(crate) fn set_reuse_address(socket: &OwnedFd, on: bool) -> io::Result<()> {
-    set_flag(socket, libc::SOL_SOCKET, libc::SO_REUSEADDR, on)
+pub(crate) fn set_reuse_address(socket: &OwnedFd, enabled: bool) -> io::Result<()> {
+    set_flag(socket, libc::SOL_SOCKET, libc::SO_REUSEADDR, enabled)
 }
 
 pub(crate) fn set_reuse_port(socket: &OwnedFd) -> io::Result<()> {
     set_flag(socket, libc::SOL_SOCKET, libc::SO_REUSEPORT, true)
 }
 
+/// Binds `socket` to `address`, and starts to listen.
 pub(crate) fn bind_and_listen(socket: &OwnedFd, address: SocketAddr) -> io::Result<()> {
     let raw = RawAddress::new(address);
     // SAFETY: the address lives through the call and its length is right.
@@ -309,7 +323,7 @@ pub(crate) fn bind_and_listen(socket: &OwnedFd, address: SocketAddr) -> io::Resu
     Ok(())
 }
 
-/// A listening socket with SO_REUSEPORT.
+/// Creates a listening socket with SO_REUSEADDR and SO_REUSEPORT.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
     let socket = tcp_socket(address)?;
     set_reuse_address(&socket, true)?;
@@ -318,31 +332,34 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Ends both directions. A socket that is not connected any more needs nothing.
+/// Shuts down both directions of a socket. Errors are ignored, because a disconnected socket needs
+/// no shutdown.
 pub(crate) fn shutdown(socket: &impl AsRawFd) {
     // SAFETY: takes no pointers.
     unsafe { libc::shutdown(socket.as_raw_fd(), libc::SHUT_RDWR) };
 }
 
-/// Sends what the socket takes at once, gathered. `WouldBlock` if that is nothing.
-pub(crate) fn send_now(socket: &impl AsRawFd, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-    // SAFETY: all zeros is a msghdr without anything in it.
+/// Sends as much of `slices` as the socket accepts without blocking. Fails with `WouldBlock` if
+/// that is nothing.
+pub(crate) fn send_now/*>try_send*/(socket: &impl AsRawFd, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    // SAFETY: all zeros is a valid, empty msghdr.
     let mut header: libc::msghdr = unsafe { zeroed() };
-    // IoSlice has the shape of an iovec, and a send only reads it.
+    // IoSlice has the layout of an iovec, and a send only reads it.
     header.msg_iov = slices.as_ptr().cast_mut().cast();
     header.msg_iovlen = slices.len();
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-    // SAFETY: the header names slices that live through the call.
+    // SAFETY: the header points to slices that outlive the call.
     let sent = unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const header, flags) };
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }
 
-fn limit(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
+/// Returns this process's soft and hard limit for a resource.
+fn limit/*>resource_limit*/(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    // SAFETY: room for an rlimit.
+    // SAFETY: the pointer is to a live rlimit.
     check(unsafe { libc::getrlimit(resource, &raw mut limit) })?;
     Ok(limit)
 }
@@ -353,17 +370,18 @@ fn set_descriptor_limit(limit: libc::rlimit) -> io::Result<()> {
     Ok(())
 }
 
-/// How much memory this process may lock, in bytes.
-pub(crate) fn memlock_bytes() -> io::Result<u64> {
+/// Returns how much memory this process may lock.
+pub(crate) fn memlock_bytes/*>memlock_limit_bytes*/() -> io::Result<u64> {
     Ok(limit(libc::RLIMIT_MEMLOCK)?.rlim_cur)
 }
 
-/// Raises the limit of descriptors towards `wanted`; returns what it is now.
+/// Raises the soft limit on descriptors to `wanted`, or to the hard limit if that is lower. Returns
+/// the resulting limit.
 pub(crate) fn raise_descriptor_limit(wanted: u64) -> io::Result<u64> {
     let mut limit = limit(libc::RLIMIT_NOFILE)?;
-    let goal = wanted.min(limit.rlim_max);
-    if goal > limit.rlim_cur {
-        limit.rlim_cur = goal;
+    let target = wanted.min(limit.rlim_max);
+    if target > limit.rlim_cur {
+        limit.rlim_cur = target;
         set_descriptor_limit(limit)?;
     }
     Ok(limit.rlim_cur)
@@ -401,7 +419,7 @@ mod tests {
             let bound = TcpListener::from(socket).local_addr().unwrap();
             assert_ne!(bound.port(), 0);
             assert!(bound.ip().is_loopback());
-            // SO_REUSEPORT: a second listener on the very port.
+            // SO_REUSEPORT allows a second listener on the same port.
             listen(bound).unwrap();
         }
     }

@@ -10,35 +10,38 @@ use futures_lite::future::or;
 use crate::local::{Receiver, Sender};
 use crate::{Credits, Listener, Runtime, TcpStream, oneshot};
 
-/// After an accept has failed for lack of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a failed accept, which usually means that descriptors are exhausted.
+const ACCEPT_PAUSE/*>ACCEPT_BACKOFF*/: Duration = Duration::from_millis(100);
 
-/// Gives the task's result. Once this is dropped, the task's future is never polled again, and is dropped in its next turn.
+/// A handle to a spawned task, and a future of its result. Dropping the handle cancels the task:
+/// its future is never polled again, and is dropped in its next turn.
 #[must_use]
 pub struct Task<T> {
     result: Receiver<T>,
-    alive: Sender<()>,
+    /// A sender that never sends. Dropping it cancels the task.
+    alive/*>cancel_on_drop*/: Sender<()>,
 }
 
 impl<T: 'static> Task<T> {
-    /// `task` gets a clone of the runtime.
+    /// Spawns `task` on this core, and passes it a clone of the runtime.
     pub fn spawn(rt: &Runtime, task: impl AsyncFnOnce(&Runtime) -> T + 'static) -> Self {
-        let (done, result) = oneshot();
-        let (alive, cancelled) = oneshot();
-        let own = rt.clone();
+        let (result_sender, result) = oneshot();
+        let (cancel_on_drop, cancelled) = oneshot();
+        let task_rt = rt.clone();
         let cancelled = async { cancelled.await.unwrap_or_default() };
+        // `or` polls the cancellation first, so a cancelled task is not polled again.
         rt.spawn(or(
             cancelled,
-            async move { drop(done.send(task(&own).await)) },
+            async move { drop(result_sender.send(task(&task_rt).await)) },
         ));
-        Self { result, alive }
+        Self { result, alive: cancel_on_drop }
     }
 
     pub fn is_finished(&self) -> bool {
         self.alive.is_abandoned()
     }
 
-    /// Runs a task for each item, all at once. The results are in the order of the items.
+    /// Runs one task per item concurrently, and returns the results in the order of the items.
     pub async fn for_each<I: 'static>(
         rt: &Runtime,
         items: impl IntoIterator<Item = I>,
@@ -49,6 +52,7 @@ impl<T: 'static> Task<T> {
             Self::spawn(rt, async move |rt| task(rt, item).await)
         };
         let mut results = Vec::new();
+        // Collect first, so that all tasks are spawned before any is awaited.
         for task in Vec::from_iter(items.into_iter().map(spawn)) {
             results.push(task.await);
         }
@@ -59,16 +63,17 @@ impl<T: 'static> Task<T> {
 impl<T> Future for Task<T> {
     type Output = T;
 
-    /// A task without a result was dropped by a runtime that shuts down, and the waiting task is next.
+    /// Polls for the task's result. If the runtime's shutdown has dropped the task, this stays
+    /// pending, because the waiting task is dropped next.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         ready!(Pin::new(&mut self.result).poll(cx)).map_or(Poll::Pending, Poll::Ready)
     }
 }
 
-/// Runs a few futures within the calling task, until all have ended.
+/// Runs a few futures concurrently within the calling task, until all have completed.
 pub async fn join_all(futures: impl IntoIterator<Item = impl Future<Output = ()>>) {
     let mut running: Vec<_> = futures.into_iter().map(Box::pin).collect();
-    let all = poll_fn(|cx| {
+    let all_finished = poll_fn(|cx| {
         running.retain_mut(|future| future.as_mut().poll(cx).is_pending());
         if running.is_empty() {
             Poll::Ready(())
@@ -76,21 +81,22 @@ pub async fn join_all(futures: impl IntoIterator<Item = impl Future<Output = ()>
             Poll::Pending
         }
     });
-    all.await;
+    all_finished.await;
 }
 
 impl Listener {
-    /// Runs a task per connection, so many at a time. It never returns, and the tasks end when it is dropped.
+    /// Accepts connections and runs a task for each, at most `connections_max` at a time. It never
+    /// returns. Dropping the future cancels the tasks.
     pub async fn serve(
         self,
         rt: &Runtime,
         connections_max: u64,
         task: impl AsyncFnOnce(&Runtime, TcpStream) + Clone + 'static,
     ) {
-        let places = Credits::new(connections_max);
+        let permits = Credits::new(connections_max);
         let mut tasks = Vec::<Task<()>>::new();
         loop {
-            let place = places.take(1).await;
+            let permit = permits.take(1).await;
             let task = task.clone();
             let Ok(stream) = self.accept().await else {
                 rt.sleep(ACCEPT_PAUSE).await;
@@ -99,7 +105,7 @@ impl Listener {
             tasks.retain(|task| !task.is_finished());
             tasks.push(Task::spawn(rt, async move |rt| {
                 task(rt, stream).await;
-                drop(place);
+                drop(permit);
             }));
         }
     }
@@ -111,11 +117,11 @@ mod tests {
 
     #[tokio::test(flavor = "local")]
     async fn a_task_ends_with_its_handle() {
-        let (held, released) = oneshot::<()>();
-        let task = Task::spawn(&Runtime::housekeeping(), async |_| held.send(()));
+        let (sender, receiver) = oneshot::<()>();
+        let task = Task::spawn(&Runtime::housekeeping(), async |_| sender.send(()));
         assert!(!task.is_finished());
         drop(task);
-        assert_eq!(released.await, None);
+        assert_eq!(receiver.await, None);
     }
 
     /// The first task waits for the second one.

@@ -1,9 +1,10 @@
-//! What every runtime behind the seam must do, as test cases over a [`Harness`].
+//! The conformance suite: the behaviour that every runtime must have, as test cases over a
+//! [`Harness`].
 //!
-//! A runtime's room writes a harness and one line, `conformance_tests!(MyHarness::new())`, which
-//! makes a test of each case. The simulator includes this folder, and passes the same cases.
+//! Each runtime provides a harness and one line, `conformance_tests!(MyHarness::new())`, which
+//! generates a test per case. The simulator includes this directory, and passes the same cases.
 //!
-//! Limits of time are generous: they turn a lost wake-up into a failure, and measure nothing.
+//! The timeouts are generous. They turn a lost wake-up into a failure, and measure nothing.
 
 mod cancel;
 mod cross;
@@ -33,7 +34,7 @@ pub(crate) use real::*;
 pub(crate) use sockets::*;
 pub(crate) use tasks::*;
 
-/// How the suite runs a runtime.
+/// Starts a runtime under test for the cases of the suite.
 pub(crate) trait Harness {
     /// Runs `main` on each of `cores` cores until every one has ended and has shut down. A panic
     /// in `main` is a panic of this call.
@@ -42,15 +43,16 @@ pub(crate) trait Harness {
         F: Fn(Runtime) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = ()> + 'static;
 
-    /// A folder for this harness alone. A case creates it if it is not there.
-    fn folder(&self) -> PathBuf;
+    /// Returns a directory that only this harness uses. A case creates it if it doesn't exist.
+    fn dir(&self) -> PathBuf;
 
-    /// While the result lives, no further descriptor can be had: connect, listen and accept fail.
+    /// Uses up all file descriptors until the result is dropped, so that connect, listen and accept
+    /// fail.
     fn exhaust_descriptors(rt: &Runtime) -> Box<dyn Any>;
 }
 
-/// Makes a test of every case that needs nothing but a harness. The expression is evaluated for
-/// each.
+/// Generates a test for every case that needs only a harness. The expression is evaluated once per
+/// test.
 macro_rules! conformance_tests {
     ($harness:expr) => {
         $crate::conformance::conformance_tests! { $harness;
@@ -101,20 +103,20 @@ macro_rules! conformance_tests {
 }
 pub(crate) use conformance_tests;
 
-/// Far more than anything here takes on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The limit on each wait of a case. It is far more than any takes on a loaded machine.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Waits for what must happen.
-async fn soon<F: Future>(rt: &Runtime, future: F) -> F::Output {
-    match timeout(rt, PATIENCE, future).await {
-        Ok(out) => out,
-        Err(_) => panic!("did not happen within {PATIENCE:?}"),
+/// Awaits a future that must complete, and panics if it times out.
+async fn with_timeout<F: Future>(rt: &Runtime, future: F) -> F::Output {
+    match timeout(rt, WAIT_TIMEOUT, future).await {
+        Ok(output) => output,
+        Err(_) => panic!("did not happen within {WAIT_TIMEOUT:?}"),
     }
 }
 
 /// Waits until a condition holds.
-async fn until(rt: &Runtime, condition: impl Fn() -> bool) {
-    soon(rt, async {
+async fn wait_until(rt: &Runtime, condition: impl Fn() -> bool) {
+    with_timeout(rt, async {
         while !condition() {
             rt.sleep(Duration::from_millis(1)).await;
         }
@@ -122,8 +124,8 @@ async fn until(rt: &Runtime, condition: impl Fn() -> bool) {
     .await;
 }
 
-/// Runs a task beside the caller. Its panic is the panic of whoever awaits it.
-fn beside<T: 'static>(
+/// Spawns a task, and returns a future of its result. A panic of the task resumes in that future.
+fn spawn_joinable<T: 'static>(
     rt: &Runtime,
     task: impl Future<Output = T> + 'static,
 ) -> impl Future<Output = T> + 'static {
@@ -135,40 +137,42 @@ fn beside<T: 'static>(
     });
     async move {
         match rx.await {
-            Some(Ok(out)) => out,
+            Some(Ok(output)) => output,
             Some(Err(panic)) => resume_unwind(panic),
             None => panic!("the task was dropped"),
         }
     }
 }
 
-/// Counts itself when dropped.
+/// A counter that tasks and threads share.
 #[derive(Clone)]
-struct Tally(Arc<AtomicUsize>);
+struct SharedCounter(Arc<AtomicUsize>);
 
-struct Counted(Tally);
+/// Increments a shared counter when it is dropped.
+struct CountOnDrop(SharedCounter);
 
-impl Tally {
+impl SharedCounter {
     fn new() -> Self {
         Self(Arc::new(AtomicUsize::new(0)))
     }
 
-    fn guard(&self) -> Counted {
-        Counted(self.clone())
+    /// Returns a value that increments this counter when it is dropped.
+    fn guard(&self) -> CountOnDrop {
+        CountOnDrop(self.clone())
     }
 
     fn count(&self) -> usize {
         self.0.load(Ordering::SeqCst)
     }
 
-    fn add(&self) {
+    fn increment(&self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountOnDrop {
     fn drop(&mut self) {
-        self.0.add();
+        self.0.increment();
     }
 }
 
@@ -176,29 +180,29 @@ fn loopback() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
 }
 
-/// Both ends of a connection.
-async fn pair(rt: &Runtime) -> (TcpStream, TcpStream) {
+/// Returns the client's and the server's end of a new loopback connection.
+async fn connected_pair(rt: &Runtime) -> (TcpStream, TcpStream) {
     let listener = rt.listen(loopback()).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let connecting = beside(rt, rt.connect(address));
-    let accepted = soon(rt, listener.accept()).await.unwrap();
-    (soon(rt, connecting).await.unwrap(), accepted)
+    let connecting = spawn_joinable(rt, rt.connect(address));
+    let accepted = with_timeout(rt, listener.accept()).await.unwrap();
+    (with_timeout(rt, connecting).await.unwrap(), accepted)
 }
 
-/// Receives until `count` bytes are there.
+/// Receives until at least `count` bytes have arrived.
 async fn receive<S: Stream>(stream: &S, count: usize) -> BytesMut {
     let mut buf = BytesMut::with_capacity(count.max(1));
     while buf.len() < count {
         buf.reserve(1);
-        let (result, back) = stream.recv(buf).await;
-        buf = back;
+        let (result, returned) = stream.recv(buf).await;
+        buf = returned;
         assert_ne!(result.unwrap(), 0, "the peer has closed early");
     }
     buf
 }
 
-/// Bytes that differ from place to place.
-fn pattern(seed: u64, count: usize) -> Bytes {
+/// Returns `count` pseudo-random bytes that depend only on `seed`.
+fn seeded_bytes(seed: u64, count: usize) -> Bytes {
     let mut bytes = vec![0; count];
     corelog_base::Random::new(seed).fill(&mut bytes);
     Bytes::from(bytes)

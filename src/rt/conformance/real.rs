@@ -1,20 +1,20 @@
-//! What is no part of `conformance_tests`: it needs threads that are no core, or a process of its
+//! Cases that `conformance_tests` leaves out, because they need plain threads or a process of their
 //! own.
 
 use std::thread;
 use std::time::Duration;
 
-use super::{Harness, Tally, beside, loopback, pattern, receive, soon};
+use super::{Harness, SharedCounter, spawn_joinable, loopback, seeded_bytes, receive, with_timeout};
 use corelog_rt::Stream;
 
-/// Wake-ups from threads that are no core, while the core parks.
+/// Plain threads wake a core that parks between their messages.
 pub(crate) fn threads_wake_a_core<H: Harness>(harness: &H) {
     const THREADS: usize = 3;
     const MESSAGES: usize = 5000;
-    let done = Tally::new();
-    let tally = done.clone();
+    let done = SharedCounter::new();
+    let counter = done.clone();
     harness.run(1, move |rt| {
-        let tally = tally.clone();
+        let counter = counter.clone();
         async move {
             let (tx, rx) = flume::bounded::<usize>(1);
             let senders: Vec<_> = (0..THREADS)
@@ -31,7 +31,7 @@ pub(crate) fn threads_wake_a_core<H: Harness>(harness: &H) {
                 })
                 .collect();
             drop(tx);
-            let count = soon(&rt, async {
+            let count = with_timeout(&rt, async {
                 let mut count = 0;
                 while rx.recv_async().await.is_ok() {
                     count += 1;
@@ -43,7 +43,7 @@ pub(crate) fn threads_wake_a_core<H: Harness>(harness: &H) {
             for sender in senders {
                 sender.join().unwrap();
             }
-            tally.add();
+            counter.increment();
         }
     });
     assert_eq!(done.count(), 1);
@@ -63,7 +63,7 @@ pub(crate) fn wakers_outlive_their_core<H: Harness>(harness: &H) {
                 let mut tasks = Vec::new();
                 for _ in 0..10 {
                     let rx = rx.clone();
-                    tasks.push(beside(&rt, async move {
+                    tasks.push(spawn_joinable(&rt, async move {
                         while rx.recv_async().await.is_ok() {}
                     }));
                 }
@@ -74,31 +74,31 @@ pub(crate) fn wakers_outlive_their_core<H: Harness>(harness: &H) {
     }
 }
 
-/// Without descriptors an accept is an error, and the connection is there once they are back.
-/// On a real machine it needs a process of its own.
+/// An accept fails without free descriptors, and returns the connection once there are some again.
+/// On a real machine, this case needs a process of its own.
 pub(crate) fn exhausted_descriptors_are_an_error<H: Harness>(harness: &H) {
-    let done = Tally::new();
-    let tally = done.clone();
+    let done = SharedCounter::new();
+    let counter = done.clone();
     harness.run(1, move |rt| {
-        let tally = tally.clone();
+        let counter = counter.clone();
         async move {
             for _ in 0..3 {
                 let listener = rt.listen(loopback()).await.unwrap();
                 let address = listener.local_addr().unwrap();
-                // Taken in by the kernel, asked for by nobody yet.
-                let a = soon(&rt, rt.connect(address)).await.unwrap();
+                // The connection waits in the kernel's backlog.
+                let client = with_timeout(&rt, rt.connect(address)).await.unwrap();
                 let exhausted = H::exhaust_descriptors(&rt);
                 for _ in 0..3 {
-                    assert!(soon(&rt, listener.accept()).await.is_err());
+                    assert!(with_timeout(&rt, listener.accept()).await.is_err());
                     assert!(rt.connect(address).await.is_err());
                     rt.sleep(Duration::from_millis(1)).await;
                 }
                 drop(exhausted);
-                let b = soon(&rt, listener.accept()).await.unwrap();
-                soon(&rt, a.send(vec![pattern(1, 100)])).await.unwrap();
-                assert!(soon(&rt, receive(&b, 100)).await == pattern(1, 100));
+                let server = with_timeout(&rt, listener.accept()).await.unwrap();
+                with_timeout(&rt, client.send(vec![seeded_bytes(1, 100)])).await.unwrap();
+                assert!(with_timeout(&rt, receive(&server, 100)).await == seeded_bytes(1, 100));
             }
-            tally.add();
+            counter.increment();
         }
     });
     assert_eq!(done.count(), 1);

@@ -1,4 +1,4 @@
-//! Listeners and streams.
+//! Cases for listeners and streams.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,92 +7,92 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Harness, Tally, beside, loopback, pair, pattern, receive, soon, until};
+use super::{Harness, SharedCounter, spawn_joinable, loopback, connected_pair, seeded_bytes, receive, with_timeout, wait_until};
 use corelog_rt::Stream;
 
 pub(crate) fn bytes_come_back_in_order<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
-        let (a, b) = pair(&rt).await;
-        assert!(b.peer_addr().ip().is_loopback());
-        let echo = beside(&rt, async move {
+        let (client, server) = connected_pair(&rt).await;
+        assert!(server.peer_addr().ip().is_loopback());
+        let echo = spawn_joinable(&rt, async move {
             loop {
-                let (result, buf) = b.recv(BytesMut::with_capacity(1000)).await;
+                let (result, buf) = server.recv(BytesMut::with_capacity(1000)).await;
                 if result.unwrap() == 0 {
                     return;
                 }
-                b.send(vec![buf.freeze()]).await.unwrap();
+                server.send(vec![buf.freeze()]).await.unwrap();
             }
         });
         for round in 0..200 {
-            let bytes = pattern(round, 1 + round as usize * 7);
-            soon(&rt, a.send(vec![bytes.clone()])).await.unwrap();
-            assert!(soon(&rt, receive(&a, bytes.len())).await == bytes);
+            let bytes = seeded_bytes(round, 1 + round as usize * 7);
+            with_timeout(&rt, client.send(vec![bytes.clone()])).await.unwrap();
+            assert!(with_timeout(&rt, receive(&client, bytes.len())).await == bytes);
         }
-        soon(&rt, a.send(vec![])).await.unwrap();
-        soon(&rt, a.send(vec![Bytes::new(), Bytes::new()]))
+        with_timeout(&rt, client.send(vec![])).await.unwrap();
+        with_timeout(&rt, client.send(vec![Bytes::new(), Bytes::new()]))
             .await
             .unwrap();
-        a.close();
-        soon(&rt, echo).await;
+        client.close();
+        with_timeout(&rt, echo).await;
     });
 }
 
 pub(crate) fn a_receive_appends<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
-        let (a, b) = pair(&rt).await;
-        soon(&rt, a.send(vec![Bytes::from_static(b"defgh")]))
+        let (client, server) = connected_pair(&rt).await;
+        with_timeout(&rt, client.send(vec![Bytes::from_static(b"defgh")]))
             .await
             .unwrap();
         let mut buf = BytesMut::with_capacity(4);
         buf.extend_from_slice(b"abc");
-        let room = buf.capacity() - buf.len();
-        let (result, buf) = soon(&rt, b.recv(buf)).await;
+        let spare_bytes = buf.capacity() - buf.len();
+        let (result, buf) = with_timeout(&rt, server.recv(buf)).await;
         let count = result.unwrap();
         assert!(
-            count >= 1 && count <= room,
+            count >= 1 && count <= spare_bytes,
             "no more than the spare capacity"
         );
         assert_eq!(&buf[..], &b"abcdefgh"[..3 + count]);
-        let rest = soon(&rt, receive(&b, 5 - count)).await;
+        let rest = with_timeout(&rt, receive(&server, 5 - count)).await;
         assert_eq!(&rest[..], &b"defgh"[count..]);
     });
 }
 
 pub(crate) fn a_peer_that_closes_ends_the_stream<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
-        let (a, b) = pair(&rt).await;
-        let bytes = pattern(1, 10_000);
-        soon(&rt, a.send(vec![bytes.clone()])).await.unwrap();
-        // By its last handle, and by close: what was sent before arrives all the same.
-        drop(a);
-        assert!(soon(&rt, receive(&b, bytes.len())).await == bytes);
-        let (result, buf) = soon(&rt, b.recv(BytesMut::with_capacity(10))).await;
+        let (client, server) = connected_pair(&rt).await;
+        let bytes = seeded_bytes(1, 10_000);
+        with_timeout(&rt, client.send(vec![bytes.clone()])).await.unwrap();
+        // The bytes sent earlier arrive, whether the last handle is dropped or `close` is called.
+        drop(client);
+        assert!(with_timeout(&rt, receive(&server, bytes.len())).await == bytes);
+        let (result, buf) = with_timeout(&rt, server.recv(BytesMut::with_capacity(10))).await;
         assert_eq!(result.unwrap(), 0);
         assert!(buf.is_empty());
-        let (a, b) = pair(&rt).await;
-        soon(&rt, a.send(vec![bytes.clone()])).await.unwrap();
-        a.close();
-        a.close();
-        assert!(soon(&rt, receive(&b, bytes.len())).await == bytes);
-        let (result, _) = soon(&rt, b.recv(BytesMut::with_capacity(10))).await;
+        let (client, server) = connected_pair(&rt).await;
+        with_timeout(&rt, client.send(vec![bytes.clone()])).await.unwrap();
+        client.close();
+        client.close();
+        assert!(with_timeout(&rt, receive(&server, bytes.len())).await == bytes);
+        let (result, _) = with_timeout(&rt, server.recv(BytesMut::with_capacity(10))).await;
         assert_eq!(result.unwrap(), 0);
-        assert!(soon(&rt, a.send(vec![bytes])).await.is_err());
+        assert!(with_timeout(&rt, client.send(vec![bytes])).await.is_err());
     });
 }
 
 pub(crate) fn close_ends_what_is_pending<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
-        let (a, b) = pair(&rt).await;
-        let receiving = beside(&rt, a.recv(BytesMut::with_capacity(10)));
-        let sending = beside(&rt, a.send(vec![pattern(1, 32 << 20)]));
+        let (client, server) = connected_pair(&rt).await;
+        let receiving = spawn_joinable(&rt, client.recv(BytesMut::with_capacity(10)));
+        let sending = spawn_joinable(&rt, client.send(vec![seeded_bytes(1, 32 << 20)]));
         for _ in 0..10 {
             rt.yield_now().await;
         }
-        a.close();
-        let (result, _) = soon(&rt, receiving).await;
+        client.close();
+        let (result, _) = with_timeout(&rt, receiving).await;
         assert!(matches!(result, Ok(0) | Err(_)));
-        assert!(soon(&rt, sending).await.is_err());
-        drop(b);
+        assert!(with_timeout(&rt, sending).await.is_err());
+        drop(server);
     });
 }
 
@@ -100,29 +100,29 @@ pub(crate) fn a_slow_reader_gets_every_part<H: Harness>(harness: &H) {
     // More parts than one gathered send takes, and more bytes than a socket buffers.
     const PARTS: usize = 3000;
     harness.run(1, |rt| async move {
-        let (a, b) = pair(&rt).await;
+        let (client, server) = connected_pair(&rt).await;
         let parts: Vec<Bytes> = (0..PARTS)
-            .map(|n| pattern(n as u64, n * 37 % 10_000))
+            .map(|n| seeded_bytes(n as u64, n * 37 % 10_000))
             .collect();
-        let all: Vec<u8> = parts.concat();
-        let expected = all.len();
-        let rt2 = rt.clone();
-        let reader = beside(&rt, async move {
-            let mut got = Vec::new();
+        let sent: Vec<u8> = parts.concat();
+        let expected = sent.len();
+        let task_rt = rt.clone();
+        let reader = spawn_joinable(&rt, async move {
+            let mut received = Vec::new();
             let mut round = 0;
-            while got.len() < expected {
-                let (result, buf) = b.recv(BytesMut::with_capacity(60_000)).await;
+            while received.len() < expected {
+                let (result, buf) = server.recv(BytesMut::with_capacity(60_000)).await;
                 assert_ne!(result.unwrap(), 0);
-                got.extend_from_slice(&buf);
+                received.extend_from_slice(&buf);
                 round += 1;
                 if round % 16 == 0 {
-                    rt2.sleep(Duration::from_millis(1)).await;
+                    task_rt.sleep(Duration::from_millis(1)).await;
                 }
             }
-            got
+            received
         });
-        soon(&rt, a.send(parts)).await.unwrap();
-        assert!(soon(&rt, reader).await == all);
+        with_timeout(&rt, client.send(parts)).await.unwrap();
+        assert!(with_timeout(&rt, reader).await == sent);
     });
 }
 
@@ -131,15 +131,15 @@ pub(crate) fn a_refused_connection_is_an_error<H: Harness>(harness: &H) {
         let listener = rt.listen(loopback()).await.unwrap();
         let address = listener.local_addr().unwrap();
         drop(listener);
-        // Until the kernel has let go of the socket, a connection may still be taken in.
-        soon(&rt, async {
+        // A connection may still succeed until the kernel has released the socket.
+        with_timeout(&rt, async {
             while rt.connect(address).await.is_ok() {
                 rt.sleep(Duration::from_millis(1)).await;
             }
         })
         .await;
-        let (a, _b) = pair(&rt).await;
-        assert!(rt.listen(a.peer_addr()).await.is_ok(), "ports are shared");
+        let (client, _server) = connected_pair(&rt).await;
+        assert!(rt.listen(client.peer_addr()).await.is_ok(), "ports are shared");
     });
 }
 
@@ -148,11 +148,11 @@ pub(crate) fn many_connections_at_once<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let listener = rt.listen(loopback()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let rt2 = rt.clone();
-        let server = beside(&rt, async move {
+        let task_rt = rt.clone();
+        let server = spawn_joinable(&rt, async move {
             for _ in 0..CONNECTIONS {
                 let stream = listener.accept().await.unwrap();
-                rt2.spawn(async move {
+                task_rt.spawn(async move {
                     let bytes = receive(&stream, 1000).await;
                     stream.send(vec![bytes.freeze()]).await.unwrap();
                 });
@@ -160,29 +160,29 @@ pub(crate) fn many_connections_at_once<H: Harness>(harness: &H) {
         });
         let clients: Vec<_> = (0..CONNECTIONS)
             .map(|n| {
-                let rt2 = rt.clone();
-                beside(&rt, async move {
-                    let stream = rt2.connect(address).await.unwrap();
-                    let bytes = pattern(n, 1000);
+                let task_rt = rt.clone();
+                spawn_joinable(&rt, async move {
+                    let stream = task_rt.connect(address).await.unwrap();
+                    let bytes = seeded_bytes(n, 1000);
                     stream.send(vec![bytes.slice(..500)]).await.unwrap();
-                    rt2.yield_now().await;
+                    task_rt.yield_now().await;
                     stream.send(vec![bytes.slice(500..)]).await.unwrap();
                     assert!(receive(&stream, 1000).await == bytes);
                 })
             })
             .collect();
         for client in clients {
-            soon(&rt, client).await;
+            with_timeout(&rt, client).await;
         }
-        soon(&rt, server).await;
+        with_timeout(&rt, server).await;
     });
 }
 
 pub(crate) fn cores_share_a_port<H: Harness>(harness: &H) {
     const CONNECTIONS: usize = 50;
     let port = Arc::new(Mutex::new(None));
-    let listening = Tally::new();
-    let served = Tally::new();
+    let listening = SharedCounter::new();
+    let served = SharedCounter::new();
     harness.run(2, move |rt| {
         let port = port.clone();
         let listening = listening.clone();
@@ -190,37 +190,37 @@ pub(crate) fn cores_share_a_port<H: Harness>(harness: &H) {
         async move {
             // The first core takes any port, the second the same one.
             if rt.core().0 == 1 {
-                until(&rt, || listening.count() == 1).await;
+                wait_until(&rt, || listening.count() == 1).await;
             }
             let address = port.lock().unwrap().unwrap_or(loopback());
             let listener = rt.listen(address).await.unwrap();
             let address = listener.local_addr().unwrap();
             *port.lock().unwrap() = Some(address);
-            listening.add();
-            let tally = served.clone();
-            let rt2 = rt.clone();
+            listening.increment();
+            let counter = served.clone();
+            let task_rt = rt.clone();
             rt.spawn(async move {
                 while let Ok(stream) = listener.accept().await {
-                    let tally = tally.clone();
-                    rt2.spawn(async move {
-                        tally.add();
-                        // A client that is gone needs no answer.
+                    let counter = counter.clone();
+                    task_rt.spawn(async move {
+                        counter.increment();
+                        // The client may have disconnected already.
                         let _ = stream.send(vec![Bytes::from_static(b"x")]).await;
                         let (_, _) = stream.recv(BytesMut::with_capacity(1)).await;
                     });
                 }
             });
-            until(&rt, || listening.count() == 2).await;
+            wait_until(&rt, || listening.count() == 2).await;
             if rt.core().0 == 0 {
-                let mine = Rc::new(Cell::new(0));
+                let completed = Rc::new(Cell::new(0));
                 for _ in 0..CONNECTIONS {
-                    let stream = soon(&rt, rt.connect(address)).await.unwrap();
-                    assert_eq!(&soon(&rt, receive(&stream, 1)).await[..], b"x");
-                    mine.set(mine.get() + 1);
+                    let stream = with_timeout(&rt, rt.connect(address)).await.unwrap();
+                    assert_eq!(&with_timeout(&rt, receive(&stream, 1)).await[..], b"x");
+                    completed.set(completed.get() + 1);
                 }
-                assert_eq!(mine.get(), CONNECTIONS);
+                assert_eq!(completed.get(), CONNECTIONS);
             }
-            until(&rt, || served.count() == CONNECTIONS).await;
+            wait_until(&rt, || served.count() == CONNECTIONS).await;
         }
     });
 }

@@ -1,4 +1,4 @@
-//! Tasks, timers, fairness, shutdown.
+//! Cases for tasks, timers, fairness and shutdown.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::poll_once;
 
-use super::{Harness, PATIENCE, Tally, beside, loopback, pair, receive, soon, until};
+use super::{Harness, WAIT_TIMEOUT, SharedCounter, spawn_joinable, loopback, connected_pair, receive, with_timeout, wait_until};
 use corelog_rt::{AlignedBuf, Elapsed, OpenMode, Runtime, Stream, oneshot, timeout};
 
 pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
@@ -17,29 +17,29 @@ pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
         let started = Rc::new(Cell::new(0));
         let tasks: Vec<_> = (0..TASKS)
             .map(|_| {
-                let rt2 = rt.clone();
+                let task_rt = rt.clone();
                 let started = started.clone();
-                beside(&rt, async move {
+                spawn_joinable(&rt, async move {
                     started.set(started.get() + 1);
-                    rt2.yield_now().await;
+                    task_rt.yield_now().await;
                     assert_eq!(started.get(), TASKS, "some task has not run yet");
                 })
             })
             .collect();
         for task in tasks {
-            soon(&rt, task).await;
+            with_timeout(&rt, task).await;
         }
     });
 }
 
 pub(crate) fn what_is_computed_comes_back_and_others_run_meanwhile<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
-        let (told, hears) = std::sync::mpsc::channel();
-        rt.spawn(async move { told.send(()).unwrap() });
-        // It ends only once another task of the core has run.
-        let work = move || hears.recv_timeout(PATIENCE).map(|()| 500_500);
-        assert_eq!(soon(&rt, rt.compute(work)).await.unwrap(), Ok(500_500));
-        // Nobody waits for this one.
+        let (sender, receiver) = std::sync::mpsc::channel();
+        rt.spawn(async move { sender.send(()).unwrap() });
+        // The work finishes only after another task of the core has run.
+        let work = move || receiver.recv_timeout(WAIT_TIMEOUT).map(|()| 500_500);
+        assert_eq!(with_timeout(&rt, rt.compute(work)).await.unwrap(), Ok(500_500));
+        // Dropping the future of a computation is harmless.
         drop(rt.compute(|| ()));
     });
 }
@@ -50,7 +50,7 @@ pub(crate) fn spawning_polls_nothing<H: Harness>(harness: &H) {
         let seen = polled.clone();
         rt.spawn(async move { seen.set(true) });
         assert!(!polled.get(), "the caller may be in the middle of a change");
-        until(&rt, || polled.get()).await;
+        wait_until(&rt, || polled.get()).await;
     });
 }
 
@@ -60,20 +60,20 @@ pub(crate) fn sleeps_end_in_order_and_never_early<H: Harness>(harness: &H) {
         let tasks: Vec<_> = [60u64, 0, 20, 40, 20]
             .into_iter()
             .map(|ms| {
-                let rt2 = rt.clone();
+                let task_rt = rt.clone();
                 let ended = ended.clone();
                 let limit = Duration::from_millis(ms);
-                let begin = rt.now();
+                let started_at = rt.now();
                 let sleep = rt.sleep(limit);
-                beside(&rt, async move {
+                spawn_joinable(&rt, async move {
                     sleep.await;
-                    assert!(rt2.now().since(begin) >= limit, "woken early");
+                    assert!(task_rt.now().since(started_at) >= limit, "woken early");
                     ended.borrow_mut().push(ms);
                 })
             })
             .collect();
         for task in tasks {
-            soon(&rt, task).await;
+            with_timeout(&rt, task).await;
         }
         assert_eq!(*ended.borrow(), [0, 20, 20, 40, 60]);
     });
@@ -89,9 +89,9 @@ pub(crate) fn dropped_sleeps_leave_nothing<H: Harness>(harness: &H) {
                 assert!(poll_once(sleep).await.is_none());
             }
             drop(sleeps);
-            soon(&rt, rt.sleep(Duration::from_micros(100))).await;
+            with_timeout(&rt, rt.sleep(Duration::from_micros(100))).await;
         }
-        // One that nobody can live to see, and one that never was polled.
+        // A sleep of the maximum duration, and one that is never polled.
         let mut eternal = Box::pin(rt.sleep(Duration::MAX));
         assert!(poll_once(&mut eternal).await.is_none());
         drop(rt.sleep(Duration::ZERO));
@@ -99,78 +99,79 @@ pub(crate) fn dropped_sleeps_leave_nothing<H: Harness>(harness: &H) {
 }
 
 pub(crate) fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harness>(harness: &H) {
-    let folder = harness.folder();
+    let dir = harness.dir();
     harness.run(1, move |rt| {
-        let folder = folder.clone();
+        let dir = dir.clone();
         async move {
-            rt.create_dir_all(&folder).await.unwrap();
+            rt.create_dir_all(&dir).await.unwrap();
             let stop = Rc::new(Cell::new(false));
             let busy: Vec<_> = (0..100)
                 .map(|_| {
-                    let rt2 = rt.clone();
+                    let task_rt = rt.clone();
                     let stop = stop.clone();
-                    beside(&rt, async move {
+                    spawn_joinable(&rt, async move {
                         while !stop.get() {
-                            rt2.yield_now().await;
+                            task_rt.yield_now().await;
                         }
                     })
                 })
                 .collect();
-            let (a, b) = pair(&rt).await;
-            let path = folder.join("busy");
-            let file = soon(&rt, rt.open(&path, OpenMode::CreateNew))
+            let (client, server) = connected_pair(&rt).await;
+            let path = dir.join("busy");
+            let file = with_timeout(&rt, rt.open(&path, OpenMode::CreateNew))
                 .await
                 .unwrap();
             let mut buf = AlignedBuf::with_capacity(file.alignment() as usize);
             buf.set_len(file.alignment() as usize);
             for _ in 0..20 {
-                soon(&rt, rt.sleep(Duration::from_millis(1))).await;
-                soon(&rt, a.send(vec![Bytes::from_static(b"ping")]))
+                with_timeout(&rt, rt.sleep(Duration::from_millis(1))).await;
+                with_timeout(&rt, client.send(vec![Bytes::from_static(b"ping")]))
                     .await
                     .unwrap();
-                assert_eq!(&soon(&rt, receive(&b, 4)).await[..], b"ping");
+                assert_eq!(&with_timeout(&rt, receive(&server, 4)).await[..], b"ping");
                 let result;
-                (result, buf) = soon(&rt, file.commit(buf, 0)).await;
+                (result, buf) = with_timeout(&rt, file.commit(buf, 0)).await;
                 result.unwrap();
             }
             stop.set(true);
             for task in busy {
-                soon(&rt, task).await;
+                with_timeout(&rt, task).await;
             }
         }
     });
 }
 
 pub(crate) fn shutdown_drops_every_task<H: Harness>(harness: &H) {
-    let dropped = Tally::new();
-    let tally = dropped.clone();
+    let dropped = SharedCounter::new();
+    let counter = dropped.clone();
     harness.run(2, move |rt| {
-        let tally = tally.clone();
+        let counter = counter.clone();
         async move {
             for _ in 0..50 {
-                // Never polled: spawned as the last thing. Pending for ever. Asleep. Busy.
-                let guard = tally.guard();
+                // One task is pending for ever, one sleeps, and one is busy.
+                let guard = counter.guard();
                 rt.spawn(async move {
                     pending::<()>().await;
                     drop(guard);
                 });
-                let guard = tally.guard();
+                let guard = counter.guard();
                 let sleep = rt.sleep(Duration::from_secs(3600));
                 rt.spawn(async move {
                     sleep.await;
                     drop(guard);
                 });
-                let guard = tally.guard();
-                let rt2 = rt.clone();
+                let guard = counter.guard();
+                let task_rt = rt.clone();
                 rt.spawn(async move {
                     let _guard = guard;
                     loop {
-                        rt2.yield_now().await;
+                        task_rt.yield_now().await;
                     }
                 });
             }
             rt.yield_now().await;
-            let guard = tally.guard();
+            // This task is spawned last, so it is never polled.
+            let guard = counter.guard();
             rt.spawn(async move { drop(guard) });
         }
     });
@@ -178,48 +179,48 @@ pub(crate) fn shutdown_drops_every_task<H: Harness>(harness: &H) {
 }
 
 /// Wakes another task and spawns a third when it is dropped.
-struct Troublemaker {
+struct SpawnsOnDrop {
     rt: Runtime,
     wake: Option<corelog_rt::local::Sender<u8>>,
-    tally: Tally,
+    counter: SharedCounter,
 }
 
-impl Drop for Troublemaker {
+impl Drop for SpawnsOnDrop {
     fn drop(&mut self) {
         if let Some(wake) = self.wake.take() {
             // The other task may be gone already.
             let _ = wake.send(1);
         }
-        let guard = self.tally.guard();
+        let guard = self.counter.guard();
         self.rt.spawn(async move {
             let _guard = guard;
             pending::<()>().await;
         });
-        self.tally.add();
+        self.counter.increment();
     }
 }
 
 pub(crate) fn shutdown_outlives_destructors_that_spawn_and_wake<H: Harness>(harness: &H) {
-    let dropped = Tally::new();
-    let tally = dropped.clone();
+    let dropped = SharedCounter::new();
+    let counter = dropped.clone();
     harness.run(1, move |rt| {
-        let tally = tally.clone();
+        let counter = counter.clone();
         async move {
             for _ in 0..20 {
                 let (tx, rx) = oneshot();
-                let trouble = Troublemaker {
+                let spawns_on_drop = SpawnsOnDrop {
                     rt: rt.clone(),
                     wake: Some(tx),
-                    tally: tally.clone(),
+                    counter: counter.clone(),
                 };
-                let guard = tally.guard();
+                let guard = counter.guard();
                 rt.spawn(async move {
                     let _guard = guard;
                     rx.await;
                     pending::<()>().await;
                 });
                 rt.spawn(async move {
-                    let _trouble = trouble;
+                    let _spawns_on_drop = spawns_on_drop;
                     pending::<()>().await;
                 });
             }
@@ -230,21 +231,21 @@ pub(crate) fn shutdown_outlives_destructors_that_spawn_and_wake<H: Harness>(harn
 }
 
 pub(crate) fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
-    let dropped = Tally::new();
-    let tally = dropped.clone();
-    let folder = harness.folder();
+    let dropped = SharedCounter::new();
+    let counter = dropped.clone();
+    let dir = harness.dir();
     harness.run(1, move |rt| {
-        let tally = tally.clone();
-        let folder = folder.clone();
+        let counter = counter.clone();
+        let dir = dir.clone();
         async move {
-            rt.create_dir_all(&folder).await.unwrap();
-            let path = folder.join("in-flight");
+            rt.create_dir_all(&dir).await.unwrap();
+            let path = dir.join("in-flight");
             let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
             let listener = rt.listen(loopback()).await.unwrap();
-            let (a, b) = pair(&rt).await;
-            let guards: Vec<_> = (0..5).map(|_| tally.guard()).collect();
+            let (client, server) = connected_pair(&rt).await;
+            let guards: Vec<_> = (0..5).map(|_| counter.guard()).collect();
             let mut guards = guards.into_iter();
-            let mut hold = |operation: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
+            let mut spawn_pending = |operation: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
                 let guard = guards.next();
                 rt.spawn(async move {
                     operation.await;
@@ -252,17 +253,17 @@ pub(crate) fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
                     drop(guard);
                 });
             };
-            let receiving = a.recv(BytesMut::with_capacity(1000));
-            hold(Box::pin(async move { drop(receiving.await) }));
-            hold(Box::pin(async move { drop(listener.accept().await) }));
-            let sending = b.send(vec![Bytes::from(vec![7; 32 << 20])]);
-            hold(Box::pin(async move { drop(sending.await) }));
+            let receiving = client.recv(BytesMut::with_capacity(1000));
+            spawn_pending(Box::pin(async move { drop(receiving.await) }));
+            spawn_pending(Box::pin(async move { drop(listener.accept().await) }));
+            let sending = server.send(vec![Bytes::from(vec![7; 32 << 20])]);
+            spawn_pending(Box::pin(async move { drop(sending.await) }));
             let mut buf = AlignedBuf::with_capacity(1 << 20);
             buf.set_len(1 << 20);
             let committing = file.commit(buf, 0);
-            hold(Box::pin(async move { drop(committing.await) }));
-            let removing = rt.remove_dir_all(&folder.join("nothing"));
-            hold(Box::pin(async move { drop(removing.await) }));
+            spawn_pending(Box::pin(async move { drop(committing.await) }));
+            let removing = rt.remove_dir_all(&dir.join("nothing"));
+            spawn_pending(Box::pin(async move { drop(removing.await) }));
             rt.yield_now().await;
             // Ends with all of them pending, and with handles on this future's own frame.
         }
@@ -272,16 +273,16 @@ pub(crate) fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
 
 pub(crate) fn a_timeout_drops_what_it_waited_for<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
-        let tally = Tally::new();
-        let guard = tally.guard();
+        let counter = SharedCounter::new();
+        let guard = counter.guard();
         let never = async move {
             let _guard = guard;
             pending::<()>().await;
         };
-        let out = timeout(&rt, Duration::from_millis(5), never).await;
-        assert_eq!(out, Err(Elapsed));
-        assert_eq!(tally.count(), 1);
-        let out = timeout(&rt, Duration::from_secs(3600), async { 5 }).await;
-        assert_eq!(out, Ok(5));
+        let result = timeout(&rt, Duration::from_millis(5), never).await;
+        assert_eq!(result, Err(Elapsed));
+        assert_eq!(counter.count(), 1);
+        let result = timeout(&rt, Duration::from_secs(3600), async { 5 }).await;
+        assert_eq!(result, Ok(5));
     });
 }

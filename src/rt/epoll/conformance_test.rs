@@ -1,4 +1,4 @@
-//! The epoll runtime under the suite, and what only it could get wrong.
+//! Runs the conformance suite on the epoll runtime, and tests that are specific to it.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -57,30 +57,30 @@ fn exhausted_descriptors_are_an_error() {
 }
 
 #[test]
-fn a_short_write_is_continued_and_its_failure_told() {
-    let name = "epoll::conformance_test::a_short_write_is_continued_and_its_failure_told";
+fn a_short_write_is_continued_and_its_failure_reported() {
+    let name = "epoll::conformance_test::a_short_write_is_continued_and_its_failure_reported";
     real_host::alone(name, || {
         for commit in [CommitMode::LinkedFlush, CommitMode::Dsync] {
-            real_host::a_short_write_is_continued_and_its_failure_told(&epoll(false, commit));
+            real_host::a_short_write_is_continued_and_its_failure_reported(&epoll(false, commit));
         }
     });
 }
 
-/// A plain socket, and the core's end of its connection.
+/// Returns both ends of a new connection: a blocking socket, and the core's stream.
 async fn connection(rt: &Runtime) -> (TcpStream, crate::TcpStream) {
     let listener = rt.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     (peer, listener.accept().await.unwrap())
 }
 
-/// Occupies every thread of the pool, as a disk does that hangs, until the result is dropped.
-fn hang(pool: &Pool) -> impl Any {
-    let (release, hold) = flume::bounded::<()>(0);
-    let job = |_| pool.run(hold.clone(), |hold| Ok(hold.recv()));
+/// Occupies every thread of the pool, as a hung disk would, until the result is dropped.
+fn hang/*>block_all_threads*/(pool: &Pool) -> impl Any {
+    let (release, released) = flume::bounded::<()>(0);
+    let job = |_| pool.run(released.clone(), |released| Ok(released.recv()));
     (release, (0..THREADS_MAX).map(job).collect::<Vec<_>>())
 }
 
-fn block(file: &File) -> AlignedBuf {
+fn block/*>zeroed_block*/(file: &File) -> AlignedBuf {
     let mut buf = AlignedBuf::with_capacity(file.alignment() as usize);
     buf.set_len(buf.capacity());
     buf
@@ -88,8 +88,8 @@ fn block(file: &File) -> AlignedBuf {
 
 #[test]
 fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
-    let folder = real_host::scratch();
-    let path = folder.path().join("file");
+    let dir = real_host::scratch();
+    let path = dir.path().join("file");
     parked().run(1, move |rt| {
         let path = path.clone();
         async move {
@@ -123,20 +123,20 @@ fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
 
 #[test]
 fn a_removed_file_is_closed_by_a_disk_thread() {
-    let folder = real_host::scratch();
-    let path = folder.path().join("removed");
+    let dir = real_host::scratch();
+    let path = dir.path().join("removed");
     parked().run(1, move |rt| {
         let path = path.clone();
         async move {
             let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
             // The file is locked for as long as it is open for writing.
-            let witness = std::fs::File::open(&path).unwrap();
+            let lock_probe = std::fs::File::open(&path).unwrap();
             rt.remove_file(&path).await.unwrap();
             let writes = hang(&backend(&rt).0.reactor().disk.writes);
             drop(file);
-            assert!(witness.try_lock().is_err());
+            assert!(lock_probe.try_lock().is_err());
             drop(writes);
-            witness.lock().unwrap();
+            lock_probe.lock().unwrap();
         }
     });
 }
@@ -149,11 +149,11 @@ fn a_socket_that_is_always_ready_lets_other_tasks_run() {
         peer.write_all(&[1; CALLS]).unwrap();
         let turns = Rc::new(Cell::new(0));
         let counted = Rc::clone(&turns);
-        let other = rt.clone();
+        let task_rt = rt.clone();
         rt.spawn(async move {
             loop {
                 counted.set(counted.get() + 1);
-                other.yield_now().await;
+                task_rt.yield_now().await;
             }
         });
         for _ in 0..CALLS {
@@ -167,7 +167,7 @@ fn a_socket_that_is_always_ready_lets_other_tasks_run() {
     });
 }
 
-/// One event tells of both, and the receive that takes the bytes is short.
+/// One event signals both the data and the end of the stream, and the receive of the data is short.
 #[test]
 fn an_end_that_came_with_the_last_bytes_is_seen() {
     parked().run(1, |rt| async move {
@@ -184,15 +184,15 @@ fn an_end_that_came_with_the_last_bytes_is_seen() {
     });
 }
 
-/// Other processes may take the CPU at any time, so one of many tries has to show it.
+/// Other processes may take the CPU at any time, so one short sleep among many is enough.
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_sleep_is_not_rounded_up_to_a_millisecond() {
     parked().run(1, |rt| async move {
         for _ in 0..5000 {
-            let begin = rt.now();
+            let started_at = rt.now();
             rt.sleep(Duration::from_micros(200)).await;
-            if rt.now().since(begin) < Duration::from_micros(900) {
+            if rt.now().since(started_at) < Duration::from_micros(900) {
                 return;
             }
         }

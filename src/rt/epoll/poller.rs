@@ -1,4 +1,5 @@
-//! A core's epoll instance: waits for sockets, for the timer and for other threads, and wakes the tasks that can go on.
+//! A core's epoll instance: waits for sockets, the timer and other threads, and wakes the tasks
+//! that can continue.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -13,59 +14,65 @@ use slab::Slab;
 use super::syscalls::{self, Event, Wait};
 use crate::sys;
 
-/// Events that one turn takes. The others stay in the kernel for the next turn.
-const EVENTS_MAX: usize = 512;
-/// The tokens of the timer and of the bell. Any other token is the key of a socket.
-const TIMER: u64 = u64::MAX;
-const BELL: u64 = u64::MAX - 1;
+/// The most events that one turn fetches. The others stay in the kernel for the next turn.
+const EVENTS_MAX/*>EVENTS_PER_TURN_MAX*/: usize = 512;
+/// The epoll token of the timer. The token of a socket is its key in the slab.
+const TIMER/*>TIMER_TOKEN*/: u64 = u64::MAX;
+/// The epoll token of the eventfd with which other threads unpark the core.
+const BELL/*>UNPARK_TOKEN*/: u64 = u64::MAX - 1;
 
-/// After an error or a hang-up, a call in either direction returns at once.
-const FAILED: i32 = libc::EPOLLERR | libc::EPOLLHUP;
-/// A receive stops short of the end of the stream and of urgent data, and no further event tells of them.
-const BOUNDARY: i32 = FAILED | libc::EPOLLRDHUP | libc::EPOLLPRI;
+/// The events for an error or a hang-up, after which a call in either direction returns at once.
+const FAILED/*>FAILURE_EVENTS*/: i32 = libc::EPOLLERR | libc::EPOLLHUP;
+/// The events after which a short receive doesn't mean that the socket is drained. A receive stops
+/// before the end of the stream and before urgent data, and no further event signals them.
+const BOUNDARY/*>BOUNDARY_EVENTS*/: i32 = FAILED | libc::EPOLLRDHUP | libc::EPOLLPRI;
 
+/// A core's edge-triggered epoll instance, with the readiness of its registered sockets.
 pub(super) struct Poller {
     epoll: OwnedFd,
-    /// Ends a park. The limit of `epoll_wait` counts only milliseconds, and seccomp profiles that refuse io_uring may
-    /// refuse `epoll_pwait2` too.
+    /// The timerfd that ends a park. The timeout of `epoll_wait` has only millisecond precision,
+    /// and seccomp profiles that refuse io_uring may refuse `epoll_pwait2` too.
     timer: OwnedFd,
-    /// When the timer expires. None once its event has been seen.
-    alarm: Cell<Option<Monotonic>>,
-    /// Bounded by the descriptors of the process.
+    /// The time at which the timer expires. `None` once its event was dispatched.
+    alarm/*>timer_deadline*/: Cell<Option<Monotonic>>,
+    /// The readiness of each registered socket, by token. Bounded by the process's descriptors.
     sockets: RefCell<Slab<Rc<Readiness>>>,
+    /// The buffer that `epoll_wait` fills.
     events: RefCell<Vec<Event>>,
-    /// So many of `events` are not dispatched yet.
-    fetched: Cell<usize>,
+    /// The number of leading `events` that are not dispatched yet.
+    fetched/*>pending_events*/: Cell<usize>,
+    /// The number of dispatches so far.
     turn: Cell<u64>,
 }
 
-/// What epoll has said of one socket.
+/// The readiness of one socket for receiving and sending, as epoll has reported it.
 #[derive(Default)]
-pub(super) struct Readiness {
+pub(super) struct Readiness/*>SocketReadiness*/ {
     pub(super) input: Direction,
     pub(super) output: Direction,
+    /// Whether the socket has had one of the [`BOUNDARY`].
     has_boundary: Cell<bool>,
 }
 
-/// Receiving, or sending. One task waits for it at a time.
+/// The readiness of a socket for either receiving or sending. One task waits for it at a time.
 #[derive(Default)]
-pub(super) struct Direction {
-    /// A call would find nothing to do, and epoll will tell when that changes.
+pub(super) struct Direction/*>DirectionReadiness*/ {
+    /// Whether a call would return `WouldBlock`. An epoll event clears this.
     is_blocked: Cell<bool>,
     waker: Cell<Option<Waker>>,
-    /// The last turn that had calls, and how many.
-    calls: Cell<(u64, u32)>,
+    /// The last turn in which calls were made, and their number.
+    calls/*>calls_in_turn*/: Cell<(u64, u32)>,
 }
 
 impl Poller {
-    /// Also returns the bell: a signal to it ends a park. The poller hears it for as long as it is open.
+    /// Creates a poller and its eventfd. Signalling the eventfd ends a park, as long as it is open.
     pub(super) fn new() -> io::Result<(Self, OwnedFd)> {
         let epoll = syscalls::epoll()?;
         let timer = syscalls::timer()?;
-        let bell = sys::event()?;
+        let unparker = sys::event()?;
         // Neither is ever read: each expiry and each signal is an edge of its own.
         syscalls::watch(&epoll, &timer, libc::EPOLLIN, TIMER)?;
-        syscalls::watch(&epoll, &bell, libc::EPOLLIN, BELL)?;
+        syscalls::watch(&epoll, &unparker, libc::EPOLLIN, BELL)?;
         let poller = Self {
             epoll,
             timer,
@@ -75,11 +82,11 @@ impl Poller {
             fetched: Cell::new(0),
             turn: Cell::new(0),
         };
-        Ok((poller, bell))
+        Ok((poller, unparker))
     }
 
-    /// Returns the key for [`Self::remove`].
-    pub(super) fn add(&self, socket: &impl AsRawFd) -> io::Result<(usize, Rc<Readiness>)> {
+    /// Registers a socket. Returns its key for [`Self::remove`], and its readiness.
+    pub(super) fn add/*>register*/(&self, socket: &impl AsRawFd) -> io::Result<(usize, Rc<Readiness>)> {
         let mut sockets = self.sockets.borrow_mut();
         let interest = libc::EPOLLIN | libc::EPOLLOUT | BOUNDARY;
         syscalls::watch(&self.epoll, socket, interest, sockets.vacant_key() as u64)?;
@@ -87,15 +94,16 @@ impl Poller {
         Ok((sockets.insert(Rc::clone(&readiness)), readiness))
     }
 
-    /// Closing the socket would not be enough: a child process may share it until its `exec`.
-    pub(super) fn remove(&self, socket: &impl AsRawFd, key: usize) {
+    /// Deregisters a socket. Closing it would not be enough, because a child process may share it
+    /// until its `exec`.
+    pub(super) fn remove/*>deregister*/(&self, socket: &impl AsRawFd, key: usize) {
         let removed = syscalls::unwatch(&self.epoll, socket);
         assert!(removed.is_ok(), "the socket was watched: {removed:?}");
         let readiness = self.sockets.borrow_mut().remove(key);
         drop(readiness);
     }
 
-    /// Counts the calls of [`Self::dispatch`].
+    /// Returns the number of the current turn, which each [`Self::dispatch`] increments.
     pub(super) fn turn(&self) -> u64 {
         self.turn.get()
     }
@@ -105,12 +113,14 @@ impl Poller {
         self.fetch(Wait::No);
     }
 
-    /// Waits for an event, at most for `limit`. An earlier alarm is left as it is: it costs one idle turn, where setting
-    /// the timer for each park would cost a system call per request.
-    pub(super) fn park(&self, limit: Duration) {
-        let deadline = sys::monotonic() + limit;
-        if self.alarm.get().is_none_or(|alarm| alarm > deadline) {
-            if let Err(error) = syscalls::set_timer(&self.timer, limit) {
+    /// Waits for an event, at most for `timeout`.
+    ///
+    /// A timer that expires earlier is left as it is. That costs one idle turn, whereas setting the
+    /// timer for each park would cost a system call per request.
+    pub(super) fn park(&self, timeout: Duration) {
+        let deadline = sys::monotonic() + timeout;
+        if self.alarm.get().is_none_or(|current| current > deadline) {
+            if let Err(error) = syscalls::set_timer(&self.timer, timeout) {
                 panic!("the timer of a core failed: {error}");
             }
             self.alarm.set(Some(deadline));
@@ -118,8 +128,9 @@ impl Poller {
         self.fetch(Wait::Yes);
     }
 
-    fn fetch(&self, wait: Wait) {
-        assert_eq!(self.fetched.get(), 0, "an edge is told only once");
+    /// Fills the event buffer from the kernel. The previous events must have been dispatched.
+    fn fetch/*>fetch_events*/(&self, wait: Wait) {
+        assert_eq!(self.fetched.get(), 0, "fetched events are dispatched first");
         match syscalls::fetch(&self.epoll, &mut self.events.borrow_mut(), wait) {
             Ok(count) => self.fetched.set(count),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -154,7 +165,8 @@ impl Poller {
 }
 
 impl Readiness {
-    fn note(&self, events: i32) {
+    /// Marks the directions that these epoll events concern as ready, and wakes their tasks.
+    fn note/*>apply_events*/(&self, events: i32) {
         if events & BOUNDARY != 0 {
             self.has_boundary.set(true);
         }
@@ -166,8 +178,9 @@ impl Readiness {
         }
     }
 
-    /// A receive has left room in its buffer. That saves the call which would find the socket empty.
-    pub(super) fn note_short_receive(&self) {
+    /// Marks the socket as drained after a receive that didn't fill its buffer. This saves the call
+    /// that would find the socket empty.
+    pub(super) fn note_short_receive/*>record_short_receive*/(&self) {
         if !self.has_boundary.get() {
             self.input.block();
         }
@@ -175,19 +188,21 @@ impl Readiness {
 }
 
 impl Direction {
-    /// Ready if a call is worth making now. After `calls_max` in this turn, the task waits for the next turn. Otherwise
-    /// a peer that never pauses would keep the core to itself.
-    pub(super) fn poll_call(&self, turn: u64, calls_max: u32, cx: &mut Context<'_>) -> Poll<()> {
+    /// Returns `Ready` if the task may make a system call now, and counts that call.
+    ///
+    /// After `calls_max` calls in one turn, the task waits for the next turn. Otherwise a peer that
+    /// never pauses would monopolise the core.
+    pub(super) fn poll_call/*>poll_ready*/(&self, turn: u64, calls_max: u32, cx: &mut Context<'_>) -> Poll<()> {
         if self.is_blocked.get() {
-            let known = self
+            let registered = self
                 .waker
                 .take()
-                .filter(|known| known.will_wake(cx.waker()));
-            self.waker.set(known.or_else(|| Some(cx.waker().clone())));
+                .filter(|registered| registered.will_wake(cx.waker()));
+            self.waker.set(registered.or_else(|| Some(cx.waker().clone())));
             return Poll::Pending;
         }
-        let (last, calls) = self.calls.get();
-        let calls = if last == turn { calls } else { 0 };
+        let (last_turn, calls) = self.calls.get();
+        let calls = if last_turn == turn { calls } else { 0 };
         if calls >= calls_max {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -196,11 +211,13 @@ impl Direction {
         Poll::Ready(())
     }
 
-    pub(super) fn block(&self) {
+    /// Marks this direction as not ready until its next epoll event.
+    pub(super) fn block/*>clear_ready*/(&self) {
         self.is_blocked.set(true);
     }
 
-    fn unblock(&self) {
+    /// Marks this direction as ready, and wakes the waiting task.
+    fn unblock/*>set_ready*/(&self) {
         self.is_blocked.set(false);
         if let Some(waker) = self.waker.take() {
             waker.wake();

@@ -1,4 +1,5 @@
-//! A few threads that run blocking calls side by side. One starts with the pool, the others when jobs would wait.
+//! A pool of threads that run blocking calls concurrently. It starts with one thread, and grows
+//! when a job would have to wait.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,39 +10,44 @@ use std::thread::JoinHandle;
 
 use crate::sys;
 
-/// So many calls of one pool are in the kernel at once.
+/// The most threads of one pool, and so the most concurrent calls.
 pub(super) const THREADS_MAX: usize = crate::WRITES_MAX;
-/// Jobs that wait for a thread; more are refused. The ring has the same bound.
-const JOBS_MAX: usize = 1 << 20;
+/// The most jobs that may wait for a thread. Further jobs are refused. The ring has the same limit.
+const JOBS_MAX/*>QUEUED_JOBS_MAX*/: usize = 1 << 20;
 
-type Job = Box<dyn FnOnce() + Send>;
+/// A closure that one of the pool's threads runs.
+type Job/*>PoolJob*/ = Box<dyn FnOnce() + Send>;
 
-/// The core's end of a pool. Only a shutdown ever waits for a thread.
-pub(super) struct Pool {
-    name: String,
+/// A core's handle to a pool of threads for blocking calls. Only its shutdown blocks the core.
+pub(super) struct Pool/*>ThreadPool*/ {
+    name/*>thread_name*/: String,
     shared: Arc<Shared>,
     threads: RefCell<Vec<JoinHandle<()>>>,
 }
 
+/// The state that a pool shares with its threads.
 #[derive(Default)]
-struct Shared {
-    /// Never held while a job runs.
+struct Shared/*>PoolShared*/ {
+    /// The waiting jobs. The lock is never held while a job runs.
     queue: Mutex<Queue>,
-    arrival: Condvar,
+    /// Wakes idle threads when a job is queued or the pool is closed.
+    arrival/*>job_available*/: Condvar,
 }
 
+/// The jobs that wait for a thread of a pool.
 #[derive(Default)]
-struct Queue {
+struct Queue/*>JobQueue*/ {
     jobs: VecDeque<Job>,
-    /// Threads that wait for a job.
-    idle: usize,
+    /// The number of threads that wait for a job.
+    idle/*>idle_threads*/: usize,
     is_closed: bool,
 }
 
 impl Pool {
-    pub(super) fn start(name: &str) -> io::Result<Self> {
+    /// Creates a pool, and starts its first thread.
+    pub(super) fn start(thread_name: &str) -> io::Result<Self> {
         let pool = Self {
-            name: name.to_owned(),
+            name: thread_name.to_owned(),
             shared: Arc::default(),
             threads: RefCell::default(),
         };
@@ -49,8 +55,9 @@ impl Pool {
         Ok(pool)
     }
 
-    /// Runs `call` on a thread, and gives `state` back with its result. If the future is dropped, the job keeps `state`
-    /// until the call has returned. A call that has not started by then is not made.
+    /// Runs `call` on a thread, and returns its result together with `state`. If the future is
+    /// dropped, the job keeps `state` until the call has returned. A call that has not started by
+    /// then is skipped.
     ///
     /// # Errors
     /// ENOBUFS if too many jobs wait, and after the shutdown.
@@ -64,16 +71,16 @@ impl Pool {
         T: Send + 'static,
         C: FnOnce(&mut S) -> io::Result<T> + Send + 'static,
     {
-        let (done, outcome) = flume::bounded(1);
+        let (sender, outcome) = flume::bounded(1);
         let queue = self.shared.lock();
         if queue.is_closed || queue.jobs.len() >= JOBS_MAX {
-            let _ = done.send((Err(io::Error::from_raw_os_error(libc::ENOBUFS)), state));
+            let _ = sender.send((Err(io::Error::from_raw_os_error(libc::ENOBUFS)), state));
         } else {
             let job = move || {
-                if !done.is_disconnected() {
+                if !sender.is_disconnected() {
                     let result = call(&mut state);
                     // The future may have been dropped meanwhile.
-                    let _ = done.send((result, state));
+                    let _ = sender.send((result, state));
                 }
             };
             self.push(queue, Box::new(job));
@@ -84,19 +91,21 @@ impl Pool {
         }
     }
 
-    /// Drops a value on a thread. After the shutdown it is dropped here.
-    pub(super) fn discard(&self, value: impl Send + 'static) {
+    /// Drops a value on one of the threads. If the pool is closed or full, the caller's thread
+    /// drops it.
+    pub(super) fn discard/*>drop_in_background*/(&self, value: impl Send + 'static) {
         let queue = self.shared.lock();
         if !queue.is_closed && queue.jobs.len() < JOBS_MAX {
             self.push(queue, Box::new(move || drop(value)));
         }
     }
 
-    fn push(&self, mut queue: MutexGuard<'_, Queue>, job: Job) {
+    /// Queues a job, and wakes an idle thread or starts another one.
+    fn push/*>enqueue*/(&self, mut queue: MutexGuard<'_, Queue>, job: Job) {
         queue.jobs.push_back(job);
-        let has_thread = queue.idle >= queue.jobs.len();
+        let has_idle_thread = queue.idle >= queue.jobs.len();
         drop(queue);
-        if has_thread {
+        if has_idle_thread {
             self.shared.arrival.notify_one();
         } else if self.threads.borrow().len() < THREADS_MAX
             && let Err(error) = self.grow()
@@ -106,7 +115,7 @@ impl Pool {
         }
     }
 
-    fn grow(&self) -> io::Result<()> {
+    fn grow/*>spawn_thread*/(&self) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         let thread = std::thread::Builder::new().name(self.name.clone());
         let thread = thread.spawn(move || shared.work())?;
@@ -114,7 +123,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Takes no more jobs, and waits until those that were taken are done.
+    /// Refuses further jobs, and waits until the queued ones are done.
     pub(super) fn shutdown(&self) {
         self.shared.lock().is_closed = true;
         self.shared.arrival.notify_all();
@@ -135,8 +144,10 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn work(&self) {
-        // The thread has inherited the one CPU of its core, where a finished flush would wait for a busy core to pause.
+    /// Runs jobs on the calling thread until the pool is closed and empty.
+    fn work/*>run_worker*/(&self) {
+        // The thread has inherited its core's single CPU. There, a completed flush would have to
+        // wait until a busy core pauses.
         if let Err(error) = sys::run_beside(&[]) {
             tracing::debug!(%error, "a thread for the disk stays on the CPU of its core");
         }
@@ -145,8 +156,8 @@ impl Shared {
         }
     }
 
-    /// None once the pool is closed and empty.
-    fn next(&self) -> Option<Job> {
+    /// Blocks until a job is available. Returns `None` once the pool is closed and empty.
+    fn next/*>next_job*/(&self) -> Option<Job> {
         let mut queue = self.lock();
         while queue.jobs.is_empty() && !queue.is_closed {
             queue.idle += 1;
@@ -167,15 +178,15 @@ mod tests {
     use super::*;
 
     /// Occupies every thread until the sender is dropped. Each job holds a clone of `buffer`.
-    fn hang(pool: &Pool, buffer: &Arc<()>) -> (flume::Sender<()>, Vec<impl Future + use<>>) {
-        let (release, hold) = flume::bounded::<()>(0);
+    fn hang/*>block_all_threads*/(pool: &Pool, buffer: &Arc<()>) -> (flume::Sender<()>, Vec<impl Future + use<>>) {
+        let (release, released) = flume::bounded::<()>(0);
         let (started, starts) = flume::unbounded();
         let jobs = (0..THREADS_MAX).map(|_| {
-            let hold = hold.clone();
+            let released = released.clone();
             let started = started.clone();
             pool.run(Arc::clone(buffer), move |_| {
                 started.send(()).unwrap();
-                Ok(hold.recv().is_err())
+                Ok(released.recv().is_err())
             })
         });
         let jobs = jobs.collect();

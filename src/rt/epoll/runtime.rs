@@ -1,4 +1,4 @@
-//! The executor on epoll: the [`Reactor`] that a poller and the disk threads are together.
+//! The executor on epoll: a [`Reactor`] that consists of a poller and the disk threads.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -26,7 +26,7 @@ pub(crate) type EpollFile = DirectFile<Epoll>;
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
-/// The process may have no more threads or descriptors.
+/// If the process can't create more threads or descriptors.
 pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
 where
     F: Fn(EpollRuntime) -> Fut + Send + Sync + 'static,
@@ -35,7 +35,8 @@ where
     executor::start(plans, options, main)
 }
 
-pub(crate) struct Epoll {
+/// The reactor that uses epoll for sockets, and thread pools for files.
+pub(crate) struct Epoll/*>EpollReactor*/ {
     pub(super) poller: Rc<Poller>,
     pub(super) disk: Rc<Disk>,
 }
@@ -45,16 +46,16 @@ thread_local! {
 }
 
 impl Reactor for Epoll {
-    type Bell = OwnedFd;
+    type Unparker = OwnedFd;
     type Descriptor = Rc<OpenFile>;
     type Listener = EpollListener;
     type Stream = EpollStream;
 
     fn open() -> io::Result<(Rc<Self>, OwnedFd)> {
-        let (poller, bell) = Poller::new()?;
+        let (poller, unparker) = Poller::new()?;
         let poller = Rc::new(poller);
         let disk = Rc::new(Disk::start()?);
-        Ok((Rc::new(Self { poller, disk }), bell))
+        Ok((Rc::new(Self { poller, disk }), unparker))
     }
 
     #[inline]
@@ -63,15 +64,15 @@ impl Reactor for Epoll {
     }
 
     fn wake(remote: &Arc<Remote<Self>>) {
-        sys::signal(remote.bell());
+        sys::signal(remote.unparker());
     }
 
     fn poll(&self) {
         self.poller.poll();
     }
 
-    fn park(&self, limit: Duration) {
-        self.poller.park(limit);
+    fn park(&self, timeout: Duration) {
+        self.poller.park(timeout);
     }
 
     fn reap(&self) -> usize {
@@ -100,25 +101,25 @@ impl Reactor for Epoll {
     fn read(
         file: &EpollFile,
         buf: AlignedBuf,
-        at: At,
+        cursor: At,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> {
-        file.descriptor().read(buf, at)
+        file.descriptor().read(buf, cursor)
     }
 
     fn write(
         file: &EpollFile,
         buf: AlignedBuf,
-        at: At,
-        goal: Goal,
+        cursor: At,
+        durability: Goal,
     ) -> impl Future<Output = (io::Result<Step>, AlignedBuf)> {
-        file.descriptor().write(buf, at, goal)
+        file.descriptor().write(buf, cursor, durability)
     }
 
     fn flush(
         _: &Rc<Self>,
         file: &Rc<OpenFile>,
-        what: Flush,
+        scope: Flush,
     ) -> impl Future<Output = io::Result<()>> {
-        file.flush(what)
+        file.flush(scope)
     }
 }

@@ -15,10 +15,11 @@ use crate::backend::ListenerBackend;
 use crate::parts::Parts;
 use crate::{Stream, sys};
 
-/// Receives and sends of one connection per turn, as on the ring. What gathers meanwhile goes in one call.
-const TRANSFERS_MAX: u32 = 1;
-/// Connections that one listener accepts per turn.
-const ACCEPTS_MAX: u32 = 64;
+/// The most receives, and the most sends, of one connection per turn, as on the ring. The bytes
+/// that accumulate meanwhile are transferred in one call.
+const TRANSFERS_MAX/*>TRANSFERS_PER_TURN_MAX*/: u32 = 1;
+/// The most connections that one listener accepts per turn.
+const ACCEPTS_MAX/*>ACCEPTS_PER_TURN_MAX*/: u32 = 64;
 /// The most slices in one gathered send (IOV_MAX).
 const SLICES_MAX: usize = 1024;
 
@@ -26,7 +27,8 @@ const SLICES_MAX: usize = 1024;
 #[derive(Clone)]
 pub(crate) struct EpollStream(Rc<Connection>);
 
-struct Connection {
+/// The registered socket that all clones of an [`EpollStream`] share.
+struct Connection/*>EpollConnection*/ {
     source: Source<TcpStream>,
     peer: SocketAddr,
 }
@@ -41,6 +43,7 @@ impl EpollStream {
         Ok(Self(Rc::new(Connection { source, peer })))
     }
 
+    /// Opens a TCP connection without blocking the core.
     pub(super) async fn connect(poller: Rc<Poller>, address: SocketAddr) -> io::Result<Self> {
         let socket = TcpStream::from(sys::tcp_socket(address)?);
         socket.set_nonblocking(true)?;
@@ -51,7 +54,8 @@ impl EpollStream {
     }
 }
 
-/// `WouldBlock` while the handshake goes on.
+/// Returns the result of a non-blocking connect, or `WouldBlock` while the handshake is in
+/// progress.
 fn check_connected(socket: &TcpStream) -> io::Result<()> {
     if let Some(error) = socket.take_error()? {
         return Err(error);
@@ -65,6 +69,7 @@ fn check_connected(socket: &TcpStream) -> io::Result<()> {
 }
 
 impl Connection {
+    /// Appends the bytes that have arrived to `buf`, and returns their number.
     fn poll_recv(&self, buf: &mut BytesMut, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let receive = |socket: &TcpStream| syscalls::receive_now(socket, buf);
         let count = ready!(self.source.poll_input(cx, receive))?;
@@ -74,6 +79,7 @@ impl Connection {
         Poll::Ready(Ok(count))
     }
 
+    /// Sends the remaining `parts`. Returns `Ready` when all are sent, or on an error.
     fn poll_send(&self, parts: &mut Parts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while parts.left().next().is_some() {
             let send = |socket: &TcpStream| {
@@ -98,7 +104,7 @@ impl Stream for EpollStream {
         &self,
         mut buf: BytesMut,
     ) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
-        assert!(buf.capacity() > buf.len(), "a receive needs room");
+        assert!(buf.capacity() > buf.len(), "a receive needs spare capacity");
         let connection = Rc::clone(&self.0);
         async move {
             let result = poll_fn(|cx| connection.poll_recv(&mut buf, cx)).await;
@@ -138,7 +144,7 @@ impl ListenerBackend for EpollListener {
             loop {
                 match poll_fn(|cx| source.poll_input(cx, TcpListener::accept)).await {
                     Ok((socket, peer)) => return EpollStream::new(source.poller(), socket, peer),
-                    // A peer that has gone already is no reason to bother the caller.
+                    // Skip a connection that the peer has already closed.
                     Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                     Err(error) => return Err(error),
                 }

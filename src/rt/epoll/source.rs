@@ -1,4 +1,4 @@
-//! A socket that the core's poller watches, and calls on it that never block.
+//! A socket that is registered with the core's poller, and non-blocking calls on it.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -7,24 +7,26 @@ use std::task::{Context, Poll, ready};
 
 use super::poller::{Direction, Poller, Readiness};
 
-pub(super) struct Source<S: AsRawFd> {
+/// A socket that is registered with a [`Poller`] until it is dropped.
+pub(super) struct Source/*>RegisteredSocket*/<S: AsRawFd> {
     socket: S,
     poller: Rc<Poller>,
+    /// The socket's token in the poller.
     key: usize,
     readiness: Rc<Readiness>,
-    /// Per turn and direction.
-    calls_max: u32,
+    /// The most system calls per turn in each direction.
+    calls_max/*>calls_per_turn_max*/: u32,
 }
 
 impl<S: AsRawFd> Source<S> {
-    pub(super) fn new(poller: &Rc<Poller>, socket: S, calls_max: u32) -> io::Result<Self> {
+    pub(super) fn new(poller: &Rc<Poller>, socket: S, calls_per_turn_max: u32) -> io::Result<Self> {
         let (key, readiness) = poller.add(&socket)?;
         Ok(Self {
             socket,
             poller: Rc::clone(poller),
             key,
             readiness,
-            calls_max,
+            calls_max: calls_per_turn_max,
         })
     }
 
@@ -40,7 +42,7 @@ impl<S: AsRawFd> Source<S> {
         &self.readiness
     }
 
-    /// Makes a call that takes from the socket. `WouldBlock` makes the task wait for more to arrive.
+    /// Runs a receive or accept once the socket is readable. On `WouldBlock`, the task waits again.
     pub(super) fn poll_input<T>(
         &self,
         cx: &mut Context<'_>,
@@ -49,7 +51,7 @@ impl<S: AsRawFd> Source<S> {
         self.poll(&self.readiness.input, cx, call)
     }
 
-    /// Makes a call that gives to the socket. `WouldBlock` makes the task wait for room.
+    /// Runs a call once the socket is writable. On `WouldBlock`, the task waits again.
     pub(super) fn poll_output<T>(
         &self,
         cx: &mut Context<'_>,
@@ -58,7 +60,8 @@ impl<S: AsRawFd> Source<S> {
         self.poll(&self.readiness.output, cx, call)
     }
 
-    fn poll<T>(
+    /// Runs `call` once `direction` is ready, and retries it after `WouldBlock` or a signal.
+    fn poll/*>poll_io*/<T>(
         &self,
         direction: &Direction,
         cx: &mut Context<'_>,

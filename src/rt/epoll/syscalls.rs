@@ -15,26 +15,28 @@ use crate::AlignedBuf;
 use crate::executor::At;
 use crate::sys::{RawAddress, check};
 
-pub(super) type Event = libc::epoll_event;
+/// The readiness flags and the token of one descriptor, as epoll reports them.
+pub(super) type Event/*>EpollEvent*/ = libc::epoll_event;
 
-/// Whether a call waits for the first event.
+/// Whether `epoll_wait` blocks until the first event. The values are its timeout argument.
 #[derive(Clone, Copy)]
-pub(super) enum Wait {
-    No = 0,
-    Yes = -1,
+pub(super) enum Wait/*>EpollTimeout*/ {
+    No/*>Immediate*/ = 0,
+    Yes/*>Infinite*/ = -1,
 }
 
-fn count(result: isize) -> io::Result<usize> {
+/// Converts a system call's return value to a count, or to the error in `errno` if it is negative.
+fn count/*>check_count*/(result: isize) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
-pub(super) fn epoll() -> io::Result<OwnedFd> {
+pub(super) fn epoll/*>create_epoll*/() -> io::Result<OwnedFd> {
     // SAFETY: takes no pointers. The descriptor is new, and owned by nobody else.
     unsafe { check(libc::epoll_create1(libc::EPOLL_CLOEXEC)).map(|fd| OwnedFd::from_raw_fd(fd)) }
 }
 
-/// Asks for an event with this token whenever one of `interest` happens: edge-triggered.
-pub(super) fn watch(
+/// Registers `fd` for edge-triggered events of `interest`, which will carry `token`.
+pub(super) fn watch/*>register*/(
     epoll: &OwnedFd,
     fd: &impl AsRawFd,
     interest: i32,
@@ -50,25 +52,25 @@ pub(super) fn watch(
     check(unsafe { libc::epoll_ctl(epoll, libc::EPOLL_CTL_ADD, fd, &raw mut event) }).map(drop)
 }
 
-/// Also discards the events of `fd` that nobody has fetched yet.
-pub(super) fn unwatch(epoll: &OwnedFd, fd: &impl AsRawFd) -> io::Result<()> {
+/// Removes `fd` from the epoll instance, and discards its events that were not fetched yet.
+pub(super) fn unwatch/*>deregister*/(epoll: &OwnedFd, fd: &impl AsRawFd) -> io::Result<()> {
     let epoll = epoll.as_raw_fd();
     let fd = fd.as_raw_fd();
     // SAFETY: a removal doesn't read the event.
     check(unsafe { libc::epoll_ctl(epoll, libc::EPOLL_CTL_DEL, fd, null_mut()) }).map(drop)
 }
 
-/// Fills the start of `events`, and returns with how many.
-pub(super) fn fetch(epoll: &OwnedFd, events: &mut [Event], wait: Wait) -> io::Result<usize> {
-    let room = i32::try_from(events.len()).unwrap_or(i32::MAX);
-    // SAFETY: the slice has room for so many events.
-    let found =
-        unsafe { libc::epoll_wait(epoll.as_raw_fd(), events.as_mut_ptr(), room, wait as i32) };
-    count(found as isize)
+/// Calls `epoll_wait`, and returns the number of events that it has written to `events`.
+pub(super) fn fetch/*>fetch_events*/(epoll: &OwnedFd, events: &mut [Event], wait: Wait) -> io::Result<usize> {
+    let capacity = i32::try_from(events.len()).unwrap_or(i32::MAX);
+    // SAFETY: the slice holds at least `capacity` events.
+    let event_count =
+        unsafe { libc::epoll_wait(epoll.as_raw_fd(), events.as_mut_ptr(), capacity, wait as i32) };
+    count(event_count as isize)
 }
 
-/// A timer on the clock of [`crate::sys::monotonic`].
-pub(super) fn timer() -> io::Result<OwnedFd> {
+/// Creates a timerfd on the clock of [`crate::sys::monotonic`].
+pub(super) fn timer/*>create_timer*/() -> io::Result<OwnedFd> {
     let flags = libc::TFD_CLOEXEC | libc::TFD_NONBLOCK;
     // SAFETY: takes no pointers. The descriptor is new, and owned by nobody else.
     unsafe {
@@ -76,26 +78,26 @@ pub(super) fn timer() -> io::Result<OwnedFd> {
     }
 }
 
-/// Makes the timer expire once, after this time. Replaces what was set before.
-pub(super) fn set_timer(timer: &OwnedFd, after: Duration) -> io::Result<()> {
-    // Zero would switch it off.
-    let after = after.max(Duration::from_nanos(1));
+/// Arms the timer to expire once, after `delay`. This replaces the previous setting.
+pub(super) fn set_timer(timer: &OwnedFd, delay: Duration) -> io::Result<()> {
+    // A value of zero would disarm the timer.
+    let delay = delay.max(Duration::from_nanos(1));
     let time = libc::itimerspec {
         it_interval: libc::timespec {
             tv_sec: 0,
             tv_nsec: 0,
         },
         it_value: libc::timespec {
-            tv_sec: after.as_secs().try_into().map_err(io::Error::other)?,
-            tv_nsec: after.subsec_nanos().into(),
+            tv_sec: delay.as_secs().try_into().map_err(io::Error::other)?,
+            tv_nsec: delay.subsec_nanos().into(),
         },
     };
-    // SAFETY: the pointer is to a live local, and the former setting is not asked for.
+    // SAFETY: the pointer is to a live local, and the previous setting is not requested.
     check(unsafe { libc::timerfd_settime(timer.as_raw_fd(), 0, &raw const time, null_mut()) })
         .map(drop)
 }
 
-/// Starts to connect a socket that doesn't block.
+/// Starts to connect a non-blocking socket.
 pub(super) fn start_connecting(socket: &impl AsRawFd, address: SocketAddr) -> io::Result<()> {
     let raw = RawAddress::new(address);
     // SAFETY: the address lives through the call and its length is right.
@@ -105,17 +107,19 @@ pub(super) fn start_connecting(socket: &impl AsRawFd, address: SocketAddr) -> io
     }
 }
 
-/// Appends what has arrived, up to the spare capacity. `WouldBlock` if that is nothing.
-pub(super) fn receive_now(socket: &impl AsRawFd, buf: &mut BytesMut) -> io::Result<usize> {
+/// Appends the bytes that have arrived to `buf`, up to its spare capacity. Fails with `WouldBlock`
+/// if there are none.
+pub(super) fn receive_now/*>try_receive*/(socket: &impl AsRawFd, buf: &mut BytesMut) -> io::Result<usize> {
     let spare = buf.spare_capacity_mut();
     let start = spare.as_mut_ptr().cast();
-    let room = spare.len();
-    // SAFETY: `start` has `room` spare bytes, and the kernel has written those that it counts.
+    let spare_bytes = spare.len();
+    // SAFETY: `start` has `spare_bytes` writable bytes, and the kernel has written as many as it
+    // returns.
     unsafe {
         let received = count(libc::recv(
             socket.as_raw_fd(),
             start,
-            room,
+            spare_bytes,
             libc::MSG_DONTWAIT,
         ))?;
         buf.advance_mut(received);
@@ -123,29 +127,30 @@ pub(super) fn receive_now(socket: &impl AsRawFd, buf: &mut BytesMut) -> io::Resu
     }
 }
 
-/// One read into `buf[at.skip..capacity]`. The buffer then ends behind the bytes that arrived.
-pub(super) fn read(file: &File, buf: &mut AlignedBuf, at: At) -> io::Result<usize> {
-    assert!(at.skip <= buf.len() && at.skip < buf.capacity());
-    let position = at.position.try_into().map_err(io::Error::other)?;
-    let room = buf.capacity() - at.skip;
-    // SAFETY: inside the buffer's allocation, as asserted. The bytes before `skip` were read before, and the kernel has
-    // written those that it counts.
+/// Makes one blocking read into `buf`, from the cursor up to the capacity. The buffer then ends
+/// after the bytes that were read.
+pub(super) fn read(file: &File, buf: &mut AlignedBuf, cursor: At) -> io::Result<usize> {
+    assert!(cursor.skip <= buf.len() && cursor.skip < buf.capacity());
+    let position = cursor.position.try_into().map_err(io::Error::other)?;
+    let spare_bytes = buf.capacity() - cursor.skip;
+    // SAFETY: the range is inside the buffer's allocation, as asserted. The bytes before the cursor
+    // were read earlier, and the kernel has written as many as it returns.
     unsafe {
-        let start = buf.as_mut_ptr().add(at.skip).cast();
-        let read = count(libc::pread(file.as_raw_fd(), start, room, position))?;
-        buf.set_filled(at.skip + read);
+        let start = buf.as_mut_ptr().add(cursor.skip).cast();
+        let read = count(libc::pread(file.as_raw_fd(), start, spare_bytes, position))?;
+        buf.set_filled(cursor.skip + read);
         Ok(read)
     }
 }
 
-/// One write whose bytes are durable when it returns.
+/// Makes one write with `RWF_DSYNC`, whose bytes are durable when it returns.
 pub(super) fn write_dsync(file: &File, bytes: &[u8], position: u64) -> io::Result<usize> {
     let position = position.try_into().map_err(io::Error::other)?;
     let slice = libc::iovec {
         iov_base: bytes.as_ptr().cast_mut().cast(),
         iov_len: bytes.len(),
     };
-    // SAFETY: the one slice names bytes that live through the call, and a write only reads them.
+    // SAFETY: the iovec points to bytes that outlive the call, and a write only reads them.
     count(unsafe {
         libc::pwritev2(
             file.as_raw_fd(),

@@ -1,7 +1,7 @@
 //! The executor of one core.
 //!
-//! Tasks are not `Send`: they are made, polled and dropped on the core's thread. Only their wakers
-//! travel; a waker on another thread hands the task over through [`Remote`].
+//! Tasks are not `Send`: they are created, polled and dropped on the core's thread. Only their
+//! wakers cross threads. A waker on another thread schedules its task through [`Remote`].
 
 #![allow(unsafe_code)]
 
@@ -26,49 +26,56 @@ use crate::blocking::Blocking;
 use crate::cores::Pulse;
 use crate::{Options, sys};
 
-/// Tasks that run between two looks at the kernel and the timers, so that busy tasks starve neither.
-const TASKS_A_TURN: usize = 64;
-/// The longest park: a core that lives has a heartbeat at least this often. In tests a park ends
-/// by a wake-up or never, so that a lost one cannot hide.
-const PARK_MAX: Duration = if cfg!(test) {
+/// The most tasks that run between two polls of the reactor and the timers, so that busy tasks
+/// starve neither.
+const TASKS_A_TURN/*>TASKS_PER_TURN_MAX*/: usize = 64;
+/// The longest time that a core parks, so a live core has a heartbeat at least this often. In tests
+/// only a wake-up ends a park, so that a lost wake-up is noticed.
+const PARK_MAX/*>PARK_TIMEOUT_MAX*/: Duration = if cfg!(test) {
     Duration::from_secs(3600)
 } else {
     Duration::from_millis(250)
 };
 
-/// One core: its tasks, reactor and timers.
-pub(crate) struct Core<R: Reactor> {
+/// The single-threaded executor of one core, with its tasks, reactor and timers.
+pub(crate) struct Core/*>ExecutorCore*/<R: Reactor> {
     id: CoreId,
     options: Options,
+    /// The queue through which other threads schedule this core's tasks.
     remote: Arc<Remote<R>>,
     reactor: Rc<R>,
     timers: Timers,
-    blocking: Blocking,
-    /// Opens files that exist. A producer may wait for that, and a deletion may hold the other thread for seconds.
-    opener: Blocking,
+    /// The thread for blocking file operations and CPU-heavy work.
+    blocking/*>blocking_thread*/: Blocking,
+    /// The thread that opens existing files. A producer may wait for an open, and a deletion may
+    /// occupy the other thread for seconds.
+    opener/*>opener_thread*/: Blocking,
     random: RefCell<Random>,
-    ready: RefCell<VecDeque<Runnable>>,
-    /// A waker of every task that lives, to end it at the shutdown. Bounded by whoever spawns.
-    tasks: RefCell<Slab<Waker>>,
-    closing: Cell<bool>,
-    /// Of a core that spins: since when its turns have had tasks, and for how long they had some before.
-    working: Cell<(Option<Monotonic>, Duration)>,
+    ready/*>run_queue*/: RefCell<VecDeque<Runnable>>,
+    /// A waker for every live task, with which the shutdown drops it. The spawners bound their
+    /// number.
+    tasks/*>live_tasks*/: RefCell<Slab<Waker>>,
+    closing/*>is_closing*/: Cell<bool>,
+    /// The busy time of a spinning core: the start of the current busy period, if there is one, and
+    /// the total of the earlier periods.
+    working/*>busy_clock*/: Cell<(Option<Monotonic>, Duration)>,
 }
 
-/// The core of a thread, if it has one.
-pub(crate) type Current<R> = RefCell<Option<Rc<Core<R>>>>;
+/// The thread-local slot for the core that runs on a thread, if any.
+pub(crate) type Current/*>CurrentCore*/<R> = RefCell<Option<Rc<Core<R>>>>;
 
-/// Visits the core of the calling thread, if it has one with this kind of reactor.
+/// Calls `visit` with the calling thread's core. Returns `None` if the thread has no core with this
+/// kind of reactor.
 pub(crate) fn with_current<R: Reactor, O>(visit: impl FnOnce(&Core<R>) -> O) -> Option<O> {
-    // A waker may be called while the thread ends and its locals are gone.
+    // A waker may be called while the thread exits, after its thread-locals are destroyed.
     let core = R::current()
-        .try_with(|c| c.borrow().clone())
+        .try_with(|current| current.borrow().clone())
         .ok()
         .flatten()?;
     Some(visit(&core))
 }
 
-/// Where a waker puts its task: into the core's own queue, or over to its thread.
+/// Queues a woken task: directly if this is its core's thread, and otherwise through `remote`.
 fn schedule<R: Reactor>(remote: &Arc<Remote<R>>, task: Runnable) {
     let mut task = Some(task);
     with_current(|core: &Core<R>| {
@@ -88,17 +95,17 @@ impl<R: Reactor> Core<R> {
     pub(super) fn new(
         id: CoreId,
         options: Options,
-        [blocking, opener]: [Blocking; 2],
+        blocking_thread: Blocking, opener_thread: Blocking,
     ) -> io::Result<Rc<Self>> {
-        let (reactor, bell) = R::open()?;
+        let (reactor, unparker) = R::open()?;
         let core = Rc::new(Self {
             id,
             options,
-            remote: Arc::new(Remote::new(bell)),
+            remote: Arc::new(Remote::new(unparker)),
             reactor,
             timers: Timers::default(),
-            blocking,
-            opener,
+            blocking: blocking_thread,
+            opener: opener_thread,
             random: RefCell::new(Random::new(entropy())),
             ready: RefCell::new(VecDeque::new()),
             tasks: RefCell::new(Slab::new()),
@@ -106,8 +113,8 @@ impl<R: Reactor> Core<R> {
             working: Cell::default(),
         });
         R::current().with(|current| {
-            let before = current.replace(Some(Rc::clone(&core)));
-            assert!(before.is_none(), "one core a thread");
+            let previous = current.replace(Some(Rc::clone(&core)));
+            assert!(previous.is_none(), "a thread runs only one core");
         });
         Ok(core)
     }
@@ -124,27 +131,30 @@ impl<R: Reactor> Core<R> {
         &self.reactor
     }
 
-    pub(super) fn blocking(&self) -> &Blocking {
+    pub(super) fn blocking/*>blocking_thread*/(&self) -> &Blocking {
         &self.blocking
     }
 
-    pub(super) fn opener(&self) -> &Blocking {
+    /// Returns the thread that opens existing files.
+    pub(super) fn opener/*>opener_thread*/(&self) -> &Blocking {
         &self.opener
     }
 
-    /// A core that parks works whenever it has the CPU. One that spins always has it.
-    pub(super) fn busy(&self) -> Duration {
+    /// Returns how long this core has worked. For a core that parks, this is its CPU time. A
+    /// spinning core always uses the CPU, so only its turns with tasks count.
+    pub(super) fn busy/*>busy_time*/(&self) -> Duration {
         if !self.options.spin {
             return sys::thread_time();
         }
-        let (since, before) = self.working.get();
-        before + since.map_or(Duration::ZERO, |since| sys::monotonic().since(since))
+        let (since, earlier_total) = self.working.get();
+        earlier_total + since.map_or(Duration::ZERO, |since| sys::monotonic().since(since))
     }
 
-    /// Reads the clock only when work begins or ends.
-    fn note_turn(&self, tasks: usize) {
-        match (self.working.get(), tasks) {
-            ((None, before), 1..) => self.working.set((Some(sys::monotonic()), before)),
+    /// Starts or ends a busy period of a spinning core. It reads the clock only at these
+    /// transitions.
+    fn note_turn/*>track_busy_time*/(&self, task_count: usize) {
+        match (self.working.get(), task_count) {
+            ((None, earlier_total), 1..) => self.working.set((Some(sys::monotonic()), earlier_total)),
             ((Some(_), _), 0) => self.working.set((None, self.busy())),
             _ => {}
         }
@@ -154,49 +164,49 @@ impl<R: Reactor> Core<R> {
         self.random.borrow_mut().next_u64()
     }
 
-    /// After the shutdown has begun the task is dropped at once. The task comes in a box: what
-    /// runs it would be compiled again for each kind otherwise, and there are very many.
+    /// Schedules a new task, or drops it if the shutdown has begun. The task is boxed, because this
+    /// code would otherwise be compiled again for each of very many future types.
     pub(super) fn spawn(self: &Rc<Self>, task: Pin<Box<dyn Future<Output = ()>>>) {
         if self.closing.get() {
             return;
         }
         let key = self.tasks.borrow().vacant_key();
-        let listed = Listed {
+        let registration = Listed {
             core: Rc::clone(self),
             key,
         };
         let task = async move {
-            // Leaves the list when the task is over or dropped.
-            let _listed = listed;
+            // Deregisters the task when it finishes or is dropped.
+            let _registration = registration;
             task.await;
         };
         let remote = Arc::clone(&self.remote);
         let schedule = move |task| schedule(&remote, task);
-        // SAFETY: the runnable is used and dropped on this thread alone: it is in the queue of
-        // this core, or in that of its Remote, which only this core empties, and `shutdown`
-        // empties both until no task lives. `schedule` is Send, Sync and 'static.
+        // SAFETY: the runnable is used and dropped only on this thread. It is in this core's run
+        // queue or remote queue. Only this core empties them, and `shutdown` does so until no task
+        // is left. `schedule` is Send, Sync and 'static.
         let (runnable, handle) = unsafe {
             Builder::new()
                 .propagate_panic(false)
                 .spawn_unchecked(move |()| task, schedule)
         };
-        let at = self.tasks.borrow_mut().insert(runnable.waker());
-        assert_eq!(at, key);
+        let inserted_key = self.tasks.borrow_mut().insert(runnable.waker());
+        assert_eq!(inserted_key, key);
         handle.detach();
         runnable.schedule();
     }
 
-    /// Runs until `main` has ended, then shuts down: drops every task, cancels every operation,
-    /// and waits until the kernel has let go of all memory.
-    pub(super) fn run(self: &Rc<Self>, main: impl Future<Output = ()> + 'static, pulse: &Pulse) {
+    /// Runs until `main` has ended, and then shuts down: drops every task, cancels every operation,
+    /// and waits until the kernel has released all buffers.
+    pub(super) fn run(self: &Rc<Self>, main: impl Future<Output = ()> + 'static, heartbeat: &Pulse) {
         let ended = Rc::new(Cell::new(false));
-        let end = Rc::clone(&ended);
+        let ended_flag = Rc::clone(&ended);
         self.spawn(Box::pin(async move {
             main.await;
-            end.set(true);
+            ended_flag.set(true);
         }));
         loop {
-            pulse.beat();
+            heartbeat.beat();
             self.run_ready();
             if ended.get() {
                 break;
@@ -207,8 +217,9 @@ impl<R: Reactor> Core<R> {
         self.shutdown();
     }
 
-    /// Runs what was ready at the start of the turn, in order.
-    fn run_ready(&self) {
+    /// Runs the tasks that were ready at the start of the turn, in order and up to the turn's
+    /// limit.
+    fn run_ready/*>run_ready_tasks*/(&self) {
         for _ in 0..TASKS_A_TURN {
             let Some(task) = self.remote.pop() else { break };
             self.ready.borrow_mut().push_back(task);
@@ -225,24 +236,26 @@ impl<R: Reactor> Core<R> {
         }
     }
 
-    fn visit_kernel(&self) {
-        let busy = !self.ready.borrow().is_empty() || !self.remote.is_empty();
-        let limit = if busy {
+    /// Submits I/O, and wakes the tasks whose I/O is ready. If no task can run, it parks until an
+    /// event or the next timer, unless the core spins.
+    fn visit_kernel/*>poll_or_park*/(&self) {
+        let has_ready_tasks = !self.ready.borrow().is_empty() || !self.remote.is_empty();
+        let timeout = if has_ready_tasks {
             Duration::ZERO
         } else {
             self.patience()
         };
-        if limit.is_zero() || self.options.spin {
+        if timeout.is_zero() || self.options.spin {
             self.reactor.poll();
-            let idle = self.reactor.reap() == 0 && !limit.is_zero();
-            if idle {
-                // Threads that flush for this core would wait behind a pure spinner.
+            let is_idle = self.reactor.reap() == 0 && !timeout.is_zero();
+            if is_idle {
+                // Without a yield, the threads that flush for this core would wait for its CPU.
                 sys::yield_cpu();
             }
             return;
         }
         if self.remote.try_park() {
-            self.reactor.park(limit);
+            self.reactor.park(timeout);
             self.remote.unpark();
         } else {
             self.reactor.poll();
@@ -250,19 +263,20 @@ impl<R: Reactor> Core<R> {
         self.reactor.reap();
     }
 
-    /// How long an idle core may park.
-    fn patience(&self) -> Duration {
+    /// Returns how long an idle core may park: until the next timer, and at most [`PARK_MAX`].
+    fn patience/*>park_timeout*/(&self) -> Duration {
         let timer = self.timers.until_next(sys::monotonic);
         timer.unwrap_or(PARK_MAX).min(PARK_MAX)
     }
 
+    /// Drops all tasks, shuts the reactor down, and detaches the core from its thread.
     fn shutdown(&self) {
         self.closing.set(true);
-        // A task leaves the list when its future is dropped, which happens when its runnable is.
-        // Another thread may be between marking a task as scheduled and pushing it: then it comes
-        // a moment later, and the loop waits for it.
+        // A task is deregistered when its future is dropped, which happens with its runnable.
+        // Another thread may have marked a task as scheduled and not pushed it yet. That task
+        // arrives a moment later, and the loop waits for it.
         while !self.tasks.borrow().is_empty() {
-            let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|t| t.1.clone()).collect();
+            let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|(_, waker)| waker.clone()).collect();
             for waker in wakers {
                 waker.wake();
             }
@@ -276,10 +290,11 @@ impl<R: Reactor> Core<R> {
         drop(current);
     }
 
-    fn drop_ready(&self) {
+    /// Empties the run queue and the remote queue without polling their tasks.
+    fn drop_ready/*>drop_queued_tasks*/(&self) {
         loop {
-            let own = self.ready.borrow_mut().pop_front();
-            let Some(task) = own.or_else(|| self.remote.pop()) else {
+            let local_task = self.ready.borrow_mut().pop_front();
+            let Some(task) = local_task.or_else(|| self.remote.pop()) else {
                 return;
             };
             drop(task);
@@ -287,8 +302,8 @@ impl<R: Reactor> Core<R> {
     }
 }
 
-/// A task's entry in the list of those that live.
-struct Listed<R: Reactor> {
+/// A guard that removes a task from its core's list of live tasks when it is dropped.
+struct Listed/*>TaskRegistration*/<R: Reactor> {
     core: Rc<Core<R>>,
     key: usize,
 }
@@ -300,12 +315,12 @@ impl<R: Reactor> Drop for Listed<R> {
     }
 }
 
-/// Ready after a duration.
+/// A future that completes at a deadline, using the core's timers.
 pub(super) struct Sleep<R: Reactor> {
     core: Rc<Core<R>>,
     deadline: Monotonic,
-    number: u64,
-    /// The one that the timers have.
+    number/*>timer_id*/: u64,
+    /// A clone of the waker that is registered with the timers. `None` if none is registered yet.
     waker: Option<Waker>,
 }
 
@@ -330,7 +345,7 @@ impl<R: Reactor> Future for Sleep<R> {
         if !self
             .waker
             .as_ref()
-            .is_some_and(|known| known.will_wake(cx.waker()))
+            .is_some_and(|registered| registered.will_wake(cx.waker()))
         {
             self.core.timers.set(self.deadline, self.number, cx);
             self.waker = Some(cx.waker().clone());

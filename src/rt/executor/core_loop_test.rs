@@ -1,4 +1,4 @@
-//! What the suite cannot see from outside: that nothing is left behind.
+//! Tests of the executor's internals, which the conformance suite can't see: nothing leaks.
 
 use std::time::Duration;
 
@@ -46,14 +46,15 @@ fn dropped_operations_leave_the_slab_empty() {
             assert!(poll_once(&mut receiving).await.is_none());
         }
         drop((listener, stream));
-        // The read of the event counter stands for as long as the core.
+        // The read of the eventfd stays in flight as long as the core runs.
         while rt.0.reactor.in_flight() > 1 {
             rt.yield_now().await;
         }
     });
 }
 
-/// Other processes may take the CPU at any time, so one of many tries has to show each of the two.
+/// Other processes may take the CPU at any time, so each property only has to show in one of many
+/// attempts.
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {

@@ -1,4 +1,5 @@
-//! Direct files: whole reads, writes and commits, made of the reactor's single operations.
+//! Files with direct I/O: complete reads, writes and commits, built from the reactor's single
+//! operations.
 
 use std::future::Future;
 use std::io;
@@ -14,7 +15,7 @@ use crate::{AlignedBuf, CommitMode, sys};
 pub(crate) struct DirectFile<R: Reactor> {
     core: Rc<Core<R>>,
     file: R::Descriptor,
-    /// In bytes, a power of two.
+    /// The required alignment of positions and lengths, in bytes. A power of two.
     alignment: u32,
 }
 
@@ -45,6 +46,7 @@ impl<R: Reactor> DirectFile<R> {
         &self.file
     }
 
+    /// Panics unless a position or length is a multiple of the file's alignment.
     fn assert_aligned(&self, bytes: u64) {
         assert_eq!(
             bytes % u64::from(self.alignment),
@@ -53,8 +55,9 @@ impl<R: Reactor> DirectFile<R> {
         );
     }
 
-    /// `commit` in a mode other than the runtime's, for the probe.
-    pub(crate) fn commit_as(
+    /// Writes `buf` durably in the given mode, which the probe may set differently from the
+    /// runtime's.
+    pub(crate) fn commit_as/*>commit_with_mode*/(
         &self,
         mode: CommitMode,
         buf: AlignedBuf,
@@ -63,60 +66,61 @@ impl<R: Reactor> DirectFile<R> {
         self.clone().write_all(buf, position, Goal::Durable(mode))
     }
 
-    /// Writes all of the buffer. A short write is continued at the last whole block, and its
-    /// bytes count as durable only after a flush that began behind the last of them.
+    /// Writes the whole buffer. A short write is continued after its last complete block. Its bytes
+    /// count as durable only after a flush that began after all of them were written.
     async fn write_all(
         self,
         mut buf: AlignedBuf,
         position: u64,
-        goal: Goal,
+        durability: Goal,
     ) -> (io::Result<()>, AlignedBuf) {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
-        let mut done = 0;
-        let mut durable = true;
-        while done < buf.len() {
-            let at = At {
-                skip: done,
-                position: position + done as u64,
+        let mut written_bytes = 0;
+        let mut is_durable = true;
+        while written_bytes < buf.len() {
+            let cursor = At {
+                skip: written_bytes,
+                position: position + written_bytes as u64,
             };
-            let step;
-            (step, buf) = R::write(&self, buf, at, goal).await;
-            let count = match step {
+            let progress;
+            (progress, buf) = R::write(&self, buf, cursor, durability).await;
+            let count = match progress {
                 Ok(Step::Written(count)) => {
-                    durable = false;
+                    is_durable = false;
                     count
                 }
                 Ok(Step::Durable(count)) => {
-                    durable = true;
+                    is_durable = true;
                     count
                 }
                 Err(error) => return (Err(error), buf),
             };
-            // Direct I/O cannot go on inside a block, so a torn one is written again.
-            let whole = count - count % self.alignment;
-            if whole == 0 {
+            // Direct I/O cannot resume inside a block, so a partly written block is written again.
+            let aligned_count = count - count % self.alignment;
+            if aligned_count == 0 {
                 return (Err(io::ErrorKind::WriteZero.into()), buf);
             }
-            done += whole as usize;
+            written_bytes += aligned_count as usize;
         }
-        if goal == Goal::Written || durable {
+        if durability == Goal::Written || is_durable {
             return (Ok(()), buf);
         }
         let flushed = R::flush(self.reactor(), &self.file, Flush::Data).await;
         (flushed, buf)
     }
 
+    /// Reads until the buffer is full or the file ends. After an error, the buffer is empty.
     async fn read_all(self, mut buf: AlignedBuf, position: u64) -> (io::Result<u32>, AlignedBuf) {
         self.assert_aligned(position);
         buf.set_len(0);
         while buf.len() < buf.capacity() {
-            let at = At {
+            let cursor = At {
                 skip: buf.len(),
                 position: position + buf.len() as u64,
             };
             let result;
-            (result, buf) = R::read(&self, buf, at).await;
+            (result, buf) = R::read(&self, buf, cursor).await;
             match result {
                 Ok(0) => break,
                 Ok(_) => {}
@@ -125,7 +129,7 @@ impl<R: Reactor> DirectFile<R> {
                     return (Err(error), buf);
                 }
             }
-            // A read that ends inside a block has met the end of the file.
+            // A read that ends inside a block has reached the end of the file.
             if !buf.len().is_multiple_of(self.alignment as usize) {
                 break;
             }
@@ -144,7 +148,7 @@ impl<R: Reactor> FileBackend for DirectFile<R> {
     }
 
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
-        // Of an open file the length is in memory.
+        // This doesn't block, because the kernel keeps an open file's length in memory.
         std::future::ready(sys::file_bytes(self.file.as_fd()))
     }
 

@@ -1,10 +1,13 @@
-//! Our own executor, one per core. The runtimes `ring` and `epoll` are this executor with a [`Reactor`] each.
+//! Our own executor, one per core. The runtimes `ring` and `epoll` are this executor with a
+//! [`Reactor`] each.
 //!
-//! A core is one thread with a queue of tasks (`core_loop`), timers, a reactor, and a thread for cold file work. A turn
-//! runs the tasks that are ready, lets the reactor visit the kernel, and fires the timers that are due. An idle core
-//! parks in the reactor. Cores share nothing but [`Remote`], through which other threads wake this one.
+//! A core is one thread with a queue of tasks (`core_loop`), timers, a reactor, and helper threads
+//! for blocking file operations. A turn runs the ready tasks, polls the reactor, and fires the
+//! timers that are due. An idle core parks in the reactor. Cores share only [`Remote`], through
+//! which other threads wake a core.
 //!
-//! The reactor is a type parameter, so a turn has no branch for the kind of runtime. Nothing here names io_uring or epoll.
+//! The reactor is a type parameter, so a turn has no branch for the kind of runtime. Nothing here
+//! refers to io_uring or epoll.
 
 mod core_loop;
 mod file;

@@ -1,4 +1,4 @@
-//! What the executor asks of the kernel's interface.
+//! The interface between the executor and the kernel's I/O mechanism.
 
 use std::future::Future;
 use std::io;
@@ -15,30 +15,33 @@ use super::remote::Remote;
 use crate::backend::ListenerBackend;
 use crate::{AlignedBuf, CommitMode, Stream};
 
-/// One core's way to sockets, to files, and to waiting for both.
+/// One core's I/O driver: performs operations on sockets and files, and waits for their events.
 ///
-/// An operation on a file owns its buffer and keeps its file open until the kernel is done with them, even if its
-/// future is dropped.
+/// An operation on a file owns its buffer and keeps its file open until the kernel is done with
+/// them, even if its future is dropped.
 pub(crate) trait Reactor: Sized + 'static {
-    /// What other threads need to end a park.
-    type Bell: Send + Sync + 'static;
+    /// The handle with which other threads wake the parked core.
+    type Unparker: Send + Sync + 'static;
     /// An open file. Clones share it.
     type Descriptor: Clone + AsFd + 'static;
     type Listener: ListenerBackend<Stream = Self::Stream>;
     type Stream: Stream;
 
-    /// Called on the thread of the core.
-    fn open() -> io::Result<(Rc<Self>, Self::Bell)>;
-    /// A static can't be generic, so each reactor declares the one that holds a thread's core.
+    /// Creates the reactor and its unparker. Must be called on the core's thread.
+    fn open() -> io::Result<(Rc<Self>, Self::Unparker)>;
+    /// Returns the thread-local that holds a thread's core. Each reactor declares its own, because
+    /// a static can't be generic.
     fn current() -> &'static LocalKey<Current<Self>>;
-    /// Ends the park of a core, or its next one. Called on any other thread.
+    /// Ends the current or the next park of a core. Called on any other thread.
     fn wake(remote: &Arc<Remote<Self>>);
 
-    /// Visits the kernel without waiting. [`Self::reap`] follows.
+    /// Submits pending operations and collects events, without waiting. [`Self::reap`] must follow.
     fn poll(&self);
-    /// Visits the kernel and waits for news, at most for `limit`. [`Self::reap`] follows.
-    fn park(&self, limit: Duration);
-    /// Wakes the tasks that the last visit had news for. Returns 0 if there was no news.
+    /// Submits pending operations and waits for an event, at most for `timeout`. [`Self::reap`]
+    /// must follow.
+    fn park(&self, timeout: Duration);
+    /// Wakes the tasks for which the last poll or park has collected events. Returns the number of
+    /// events.
     fn reap(&self) -> usize;
     /// Waits until no operation uses a buffer. Later operations on files fail with ENOBUFS.
     fn shutdown(&self);
@@ -49,54 +52,61 @@ pub(crate) trait Reactor: Sized + 'static {
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<Self::Stream>> + 'static;
 
-    fn adopt(&self, file: OwnedFd) -> Self::Descriptor;
-    /// One read into `buf[at.skip..capacity]`. The buffer then ends behind the bytes that arrived. Returns their
-    /// number: 0 at the end of the file.
+    /// Takes ownership of an open file, and returns the reactor's handle for it.
+    fn adopt/*>register_file*/(&self, file: OwnedFd) -> Self::Descriptor;
+    /// Makes one read into `buf`, from the cursor up to the capacity. The buffer then ends after
+    /// the bytes that were read. Returns their number, which is 0 at the end of the file.
     fn read(
         file: &DirectFile<Self>,
         buf: AlignedBuf,
-        at: At,
+        cursor: At,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)>;
-    /// One write of `buf[at.skip..]`, which may be short.
+    /// Makes one write of `buf` from the cursor on. The write may be short.
     fn write(
         file: &DirectFile<Self>,
         buf: AlignedBuf,
-        at: At,
-        goal: Goal,
+        cursor: At,
+        durability: Goal,
     ) -> impl Future<Output = (io::Result<Step>, AlignedBuf)>;
-    /// Takes the parts of a file, so that the future of a flush holds no more than these.
+    /// Flushes a file. It takes the reactor and the descriptor separately, so that its future holds
+    /// only these.
     fn flush(
         reactor: &Rc<Self>,
         file: &Self::Descriptor,
-        what: Flush,
+        scope: Flush,
     ) -> impl Future<Output = io::Result<()>>;
 }
 
-/// Where an operation on a file starts, in the buffer and in the file.
+/// The point in the buffer and in the file at which a read or write starts.
 #[derive(Clone, Copy)]
-pub(crate) struct At {
-    /// Bytes of the buffer that earlier operations dealt with.
-    pub(crate) skip: usize,
-    pub(crate) position: u64,
+pub(crate) struct At/*>IoCursor*/ {
+    /// The number of leading bytes of the buffer that earlier operations have transferred.
+    pub(crate) skip/*>buffer_start*/: usize,
+    pub(crate) position/*>file_position*/: u64,
 }
 
-/// How the bytes of a write are to be left.
+/// Whether a write must be durable when it completes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goal {
+pub(crate) enum Goal/*>WriteDurability*/ {
+    /// The bytes are written without a flush.
     Written,
+    /// The bytes are made durable in this mode.
     Durable(CommitMode),
 }
 
-/// What became of one write of the rest of a buffer, and of how many bytes.
-pub(crate) enum Step {
+/// The result of one write, which may be short: how many bytes it wrote, and whether durably.
+pub(crate) enum Step/*>WriteProgress*/ {
+    /// This many bytes were written, and are not flushed.
     Written(u32),
-    /// Written and durable.
+    /// This many bytes were written, and are durable.
     Durable(u32),
 }
 
-/// What of a file a flush covers.
+/// The parts of a file that a flush makes durable.
 #[derive(Clone, Copy)]
-pub(crate) enum Flush {
+pub(crate) enum Flush/*>FlushScope*/ {
+    /// The data and the metadata needed to read them (fdatasync).
     Data,
+    /// The data and all metadata (fsync).
     All,
 }

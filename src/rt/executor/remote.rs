@@ -1,9 +1,9 @@
-//! The one thing of a core that other threads touch: a queue of tasks to run, and a way to wake
-//! the core for them.
+//! The only part of a core that other threads access: a queue of woken tasks, and a way to unpark
+//! the core.
 //!
-//! **No wake-up is lost.** A waker pushes its task, then looks whether the core is parked. The
-//! core says that it parks, then looks whether a task was pushed. Both have a full fence between
-//! the two steps, so at least one of them sees the other.
+//! **No wake-up is lost.** A waker pushes its task, and then checks whether the core is parked. The
+//! core marks itself as parked, and then checks whether a task was pushed. Both have a full fence
+//! between the two steps, so at least one of them sees the other's write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
@@ -13,30 +13,33 @@ use crossbeam_queue::SegQueue;
 
 use super::reactor::Reactor;
 
-pub(crate) struct Remote<R: Reactor> {
-    /// Each task is in it at most once, so the tasks of the core bound it.
+/// The queue through which other threads schedule a core's tasks and unpark that core.
+pub(crate) struct Remote/*>RemoteQueue*/<R: Reactor> {
+    /// The tasks that other threads have woken. Each task is queued at most once, which bounds the
+    /// queue.
     queue: SegQueue<Runnable>,
-    parked: AtomicBool,
-    bell: R::Bell,
+    parked/*>is_parked*/: AtomicBool,
+    unparker: R::Unparker,
 }
 
 impl<R: Reactor> Remote<R> {
-    pub(super) fn new(bell: R::Bell) -> Self {
+    pub(super) fn new(unparker: R::Unparker) -> Self {
         Self {
             queue: SegQueue::new(),
             parked: AtomicBool::new(false),
-            bell,
+            unparker,
         }
     }
 
-    pub(crate) fn bell(&self) -> &R::Bell {
-        &self.bell
+    pub(crate) fn unparker(&self) -> &R::Unparker {
+        &self.unparker
     }
 
-    /// Called on any thread but the core's own.
+    /// Queues a task, and wakes the core if it is parked. Called on any thread but the core's own.
     pub(super) fn push(self: &Arc<Self>, task: Runnable) {
         self.queue.push(task);
         fence(Ordering::SeqCst);
+        // Only the thread that clears the flag wakes the core.
         if self.parked.load(Ordering::Relaxed) && self.parked.swap(false, Ordering::SeqCst) {
             R::wake(self);
         }
@@ -50,8 +53,9 @@ impl<R: Reactor> Remote<R> {
         self.queue.is_empty()
     }
 
-    /// Says that the core is about to park. False if there is something to do after all.
-    pub(super) fn try_park(&self) -> bool {
+    /// Marks the core as parked, before it blocks. Returns false and leaves it unmarked if a task
+    /// is queued.
+    pub(super) fn try_park/*>try_mark_parked*/(&self) -> bool {
         self.parked.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         if self.queue.is_empty() {
@@ -61,7 +65,8 @@ impl<R: Reactor> Remote<R> {
         false
     }
 
-    pub(super) fn unpark(&self) {
+    /// Marks the core as running, so that other threads don't send wake-ups.
+    pub(super) fn unpark/*>mark_running*/(&self) {
         self.parked.store(false, Ordering::SeqCst);
     }
 }

@@ -18,7 +18,7 @@ use crate::blocking::Blocking;
 use crate::cores::{self, CorePlan, Cores};
 use crate::{DirEntry, OpenMode, Options, Space, cold, sys};
 
-/// A handle to one core.
+/// A cloneable handle to one core's executor, which implements [`RuntimeBackend`].
 pub(crate) struct Executor<R: Reactor>(pub(crate) Rc<Core<R>>);
 
 impl<R: Reactor> Clone for Executor<R> {
@@ -30,28 +30,31 @@ impl<R: Reactor> Clone for Executor<R> {
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
-/// A thread or a reactor could not be made.
+/// If a thread or a reactor can't be created.
 pub(crate) fn start<R, F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
 where
     R: Reactor,
     F: Fn(Executor<R>) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
 {
-    cores::launch(plans, move |plan, ready, pulse| {
+    cores::launch(plans, move |plan, barrier, heartbeat| {
+        // Start the helper threads before pinning, or else they would inherit the core's CPU.
         let core = Blocking::start().and_then(|blocking| {
             let opener = Blocking::start()?;
             cores::pin(plan);
-            Core::new(plan.core, options, [blocking, opener])
+            Core::new(plan.core, options, blocking, opener)
         });
         match core {
-            Err(error) => ready.failed(error),
+            Err(error) => barrier.failed(error),
             Ok(core) => {
                 let runtime = Executor(Rc::clone(&core));
-                if ready.up() {
-                    core.run(main(runtime), &pulse);
+                if barrier.up() {
+                    core.run(main(runtime), &heartbeat);
                 } else {
+                    // Another core has failed. An empty main future still shuts the reactor down in
+                    // order.
                     drop(runtime);
-                    core.run(async {}, &pulse);
+                    core.run(async {}, &heartbeat);
                 }
             }
         }
@@ -59,11 +62,12 @@ where
 }
 
 impl<R: Reactor> Executor<R> {
-    fn blocking(&self) -> &Blocking {
+    fn blocking/*>blocking_thread*/(&self) -> &Blocking {
         self.0.blocking()
     }
 
-    fn cold<T: Send + 'static>(
+    /// Runs `work` on the core's blocking thread.
+    fn cold/*>run_blocking*/<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {

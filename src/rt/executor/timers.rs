@@ -1,5 +1,5 @@
-//! Timers of a core: an ordered map from deadline to waker. The kernel sees only the earliest, as
-//! the limit of a park, so that a timer that is dropped costs it nothing.
+//! The timers of a core: an ordered map from deadline to waker. The kernel sees only the earliest
+//! deadline, as the timeout of a park. So cancelling a timer needs no system call.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -8,44 +8,47 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
+/// The pending timers of one core.
 #[derive(Default)]
 pub(super) struct Timers {
-    /// Bounded by the sleeping tasks of the core.
+    /// The waker of each timer, by deadline and id. Bounded by the sleeping tasks of the core.
     waiting: RefCell<BTreeMap<(Monotonic, u64), Waker>>,
-    next: Cell<u64>,
+    next/*>next_id*/: Cell<u64>,
 }
 
 impl Timers {
-    /// A number that tells apart timers of one deadline.
-    pub(super) fn number(&self) -> u64 {
-        let number = self.next.get();
-        self.next.set(number + 1);
-        number
+    /// Returns a new id, which distinguishes timers with the same deadline.
+    pub(super) fn number/*>allocate_id*/(&self) -> u64 {
+        let timer_id = self.next.get();
+        self.next.set(timer_id + 1);
+        timer_id
     }
 
-    pub(super) fn set(&self, deadline: Monotonic, number: u64, cx: &mut Context<'_>) {
-        let old = self
+    /// Registers the task's waker for a timer, and replaces that timer's previous waker.
+    pub(super) fn set/*>register*/(&self, deadline: Monotonic, timer_id: u64, cx: &mut Context<'_>) {
+        let old_waker = self
             .waiting
             .borrow_mut()
-            .insert((deadline, number), cx.waker().clone());
-        // Dropping a waker may run code that comes back here.
-        drop(old);
+            .insert((deadline, timer_id), cx.waker().clone());
+        // Drop the waker outside the borrow, because its destructor may re-enter the timers.
+        drop(old_waker);
     }
 
-    pub(super) fn clear(&self, deadline: Monotonic, number: u64) {
-        let old = self.waiting.borrow_mut().remove(&(deadline, number));
-        drop(old);
+    /// Removes a timer, unless it has fired already.
+    pub(super) fn clear/*>cancel*/(&self, deadline: Monotonic, timer_id: u64) {
+        let old_waker = self.waiting.borrow_mut().remove(&(deadline, timer_id));
+        drop(old_waker);
     }
 
-    /// How long until the earliest deadline; None without timers.
+    /// Returns the time until the earliest deadline, or `None` if there is no timer.
     pub(super) fn until_next(&self, now: impl FnOnce() -> Monotonic) -> Option<Duration> {
         let waiting = self.waiting.borrow();
         let ((deadline, _), _) = waiting.first_key_value()?;
         Some(deadline.since(now()))
     }
 
-    /// Wakes everything that is due, in order of deadline.
-    pub(super) fn fire(&self, now: impl FnOnce() -> Monotonic) {
+    /// Wakes the tasks whose timers have expired, in order of deadline.
+    pub(super) fn fire/*>fire_due*/(&self, now: impl FnOnce() -> Monotonic) {
         if self.waiting.borrow().is_empty() {
             return;
         }
@@ -60,6 +63,7 @@ impl Timers {
         self.waiting.borrow().is_empty()
     }
 
+    /// Removes the earliest timer and returns its waker, if it has expired.
     fn take_due(&self, now: Monotonic) -> Option<Waker> {
         let mut waiting = self.waiting.borrow_mut();
         let entry = waiting.first_entry()?;

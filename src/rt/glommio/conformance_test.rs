@@ -1,4 +1,4 @@
-//! The glommio runtime under the suite.
+//! Runs the conformance suite on the glommio runtime.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -33,8 +33,8 @@ fn exhausted_descriptors_are_an_error() {
     });
 }
 
-/// How much of its time a core that has nothing to do takes of its CPU, in millionths.
-fn idle_share(spin: bool) -> u64 {
+/// Measures the CPU usage of an idle core, in parts per million.
+fn idle_share/*>idle_cpu_ppm*/(spin: bool) -> u64 {
     let plan = CorePlan {
         core: CoreId(0),
         cpu: crate::allowed_cpus().first().copied(),
@@ -48,11 +48,11 @@ fn idle_share(spin: bool) -> u64 {
         let sender = sender.clone();
         async move {
             let before = ran_ns();
-            let begin = rt.now();
+            let started_at = rt.now();
             rt.sleep(Duration::from_millis(300)).await;
-            let passed = rt.now().since(begin).as_nanos() as u64;
+            let elapsed_ns = rt.now().since(started_at).as_nanos() as u64;
             sender
-                .send((ran_ns() - before) * 1_000_000 / passed)
+                .send((ran_ns() - before) * 1_000_000 / elapsed_ns)
                 .unwrap();
         }
     });
@@ -60,8 +60,8 @@ fn idle_share(spin: bool) -> u64 {
     receiver.recv().unwrap()
 }
 
-/// For how long this thread has run on a CPU.
-fn ran_ns() -> u64 {
+/// Returns how long this thread has run on a CPU.
+fn ran_ns/*>thread_cpu_ns*/() -> u64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split(' ').next().unwrap().parse().unwrap()
 }

@@ -19,36 +19,37 @@ use crate::{AlignedBuf, OpenMode, cold};
 #[derive(Clone)]
 pub(crate) struct GlommioFile {
     core: Rc<Core>,
-    direct: Rc<DmaFile>,
-    /// For what glommio has no call: fsync, any length.
-    plain: Arc<fs::File>,
-    /// In bytes, a power of two.
+    direct/*>dma_file*/: Rc<DmaFile>,
+    /// The same file, for operations that glommio lacks: fsync, and setting an arbitrary length.
+    plain/*>std_file*/: Arc<fs::File>,
+    /// The required alignment of positions and lengths, in bytes. A power of two.
     alignment: u32,
 }
 
-/// What a write leaves behind.
+/// Whether a write is followed by a flush.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Goal {
+enum Goal/*>WriteDurability*/ {
     Written,
     Durable,
 }
 
+/// Opens or creates a file on the blocking thread, and then opens it again through glommio.
 pub(super) fn open(
     core: Rc<Core>,
     path: PathBuf,
     mode: OpenMode,
 ) -> impl Future<Output = io::Result<GlommioFile>> + 'static {
-    let opening = path.clone();
+    let job_path = path.clone();
     let opened = core.cold(move || {
-        let (plain, alignment) = cold::open(&opening, mode)?;
-        let plain = fs::File::from(plain);
-        let device = plain.metadata()?.dev();
-        Ok((plain, alignment, device))
+        let (std_file, alignment) = cold::open(&job_path, mode)?;
+        let std_file = fs::File::from(std_file);
+        let device = std_file.metadata()?.dev();
+        Ok((std_file, alignment, device))
     });
     async move {
-        let (plain, alignment, device) = opened.await?;
+        let (std_file, alignment, device) = opened.await?;
         probe_polling(&core, &path, device).await?;
-        let direct = OpenOptions::new()
+        let dma_file = OpenOptions::new()
             .read(true)
             .write(mode != OpenMode::Read)
             .dma_open(&path)
@@ -56,37 +57,41 @@ pub(super) fn open(
             .map_err(io::Error::from)?;
         Ok(GlommioFile {
             core,
-            direct: Rc::new(direct),
-            plain: Arc::new(plain),
+            direct: Rc::new(dma_file),
+            plain: Arc::new(std_file),
             alignment,
         })
     }
 }
 
-/// Glommio finds out whether a device can be polled by reading from the first file that it opens
-/// there. A read from an empty file always succeeds, and afterwards every read fails with
-/// EOPNOTSUPP. So the first file that it sees on a device is a nameless one with bytes in it.
+/// Makes glommio test whether `device` supports polled I/O, once per device.
+///
+/// Glommio tests that by reading from the first file that it opens there. A read from an empty file
+/// always succeeds, and afterwards every read fails with EOPNOTSUPP. So the first file that it sees
+/// on a device is an anonymous one with data.
 async fn probe_polling(core: &Rc<Core>, path: &Path, device: u64) -> io::Result<()> {
     if core.probed.borrow().contains(&device) {
         return Ok(());
     }
-    let folder = path.parent().unwrap_or(Path::new("/")).to_path_buf();
+    let dir = path.parent().unwrap_or(Path::new("/")).to_path_buf();
     let sample = core
-        .cold(move || cold::nameless(&folder, &[0; 4096]))
+        .cold(move || cold::nameless(&dir, &[0; AlignedBuf::ALIGNMENT]))
         .await?;
-    let through = format!("/proc/self/fd/{}", sample.as_raw_fd());
-    let opened = OpenOptions::new().read(true).dma_open(through).await;
+    let proc_path = format!("/proc/self/fd/{}", sample.as_raw_fd());
+    let opened = OpenOptions::new().read(true).dma_open(proc_path).await;
     let opened = opened.map_err(io::Error::from)?;
     opened.close().await.map_err(io::Error::from)?;
     core.probed.borrow_mut().insert(device);
     Ok(())
 }
 
-fn shut_down() -> io::Error {
+/// Returns the error for an operation that is refused because the core is shutting down.
+fn shut_down/*>shutdown_error*/() -> io::Error {
     io::Error::new(io::ErrorKind::ResourceBusy, "the core shuts down")
 }
 
 impl GlommioFile {
+    /// Panics unless a position or length is a multiple of the file's alignment.
     fn assert_aligned(&self, bytes: u64) {
         assert_eq!(
             bytes % u64::from(self.alignment),
@@ -95,44 +100,47 @@ impl GlommioFile {
         );
     }
 
-    async fn write_all(self, buf: AlignedBuf, position: u64, goal: Goal) -> Outcome<()> {
+    /// Writes the whole buffer through glommio's own buffers, and flushes if `durability` requires
+    /// it.
+    async fn write_all(self, buf: AlignedBuf, position: u64, durability: Goal) -> Outcome<()> {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
-        let mut done = 0;
-        while done < buf.len() {
-            let rest = &buf[done..];
+        let mut written_bytes = 0;
+        while written_bytes < buf.len() {
+            let rest = &buf[written_bytes..];
             let mut copy = self.direct.alloc_dma_buffer(rest.len());
             copy.as_bytes_mut()[..rest.len()].copy_from_slice(rest);
             copy.trim_to_size(rest.len());
-            let at = position + done as u64;
-            let written = match self.direct.write_at(copy, at).await {
+            let file_position = position + written_bytes as u64;
+            let written = match self.direct.write_at(copy, file_position).await {
                 Ok(count) => count,
                 Err(error) => return (Err(error.into()), buf),
             };
-            // Direct I/O cannot go on inside a block, so a torn one is written again.
-            let whole = written - written % self.alignment as usize;
-            if whole == 0 {
+            // Direct I/O cannot resume inside a block, so a partly written block is written again.
+            let aligned_count = written - written % self.alignment as usize;
+            if aligned_count == 0 {
                 return (Err(io::ErrorKind::WriteZero.into()), buf);
             }
-            done += whole;
+            written_bytes += aligned_count;
         }
-        if goal == Goal::Written || buf.is_empty() {
+        if durability == Goal::Written || buf.is_empty() {
             return (Ok(()), buf);
         }
         let flushed = self.direct.fdatasync().await.map_err(io::Error::from);
         (flushed, buf)
     }
 
+    /// Reads until the buffer is full or the file ends. After an error, the buffer is empty.
     async fn read_all(self, mut buf: AlignedBuf, position: u64) -> Outcome<u32> {
         self.assert_aligned(position);
         buf.set_len(0);
         while buf.len() < buf.capacity() {
-            let room = buf.capacity() - buf.len();
-            let at = position + buf.len() as u64;
-            match self.direct.read_at_aligned(at, room).await {
+            let spare_bytes = buf.capacity() - buf.len();
+            let file_position = position + buf.len() as u64;
+            match self.direct.read_at_aligned(file_position, spare_bytes).await {
                 Ok(bytes) => {
                     buf.extend_from_slice(&bytes);
-                    // A read that ends inside a block has met the end of the file.
+                    // A read that ends inside a block has reached the end of the file.
                     if bytes.is_empty() || bytes.len() % self.alignment as usize != 0 {
                         break;
                     }
@@ -146,22 +154,24 @@ impl GlommioFile {
         (u32::try_from(buf.len()).map_err(io::Error::other), buf)
     }
 
-    /// Runs an operation that owns a buffer to its end.
-    fn operate<T: 'static, O>(&self, operation: O) -> impl Future<Output = Outcome<T>> + use<T, O>
+    /// Runs an operation that owns a buffer, even if the returned future is dropped. During the
+    /// shutdown it fails, and returns an empty buffer.
+    fn operate/*>run_to_completion*/<T: 'static, O>(&self, operation: O) -> impl Future<Output = Outcome<T>> + use<T, O>
     where
         O: Future<Output = Outcome<T>> + 'static,
     {
         let running = self.core.operate(operation);
         async move {
             running.await.unwrap_or_else(|| {
-                let nothing = AlignedBuf::with_capacity(AlignedBuf::ALIGNMENT);
-                (Err(shut_down()), nothing)
+                let empty_buf = AlignedBuf::with_capacity(AlignedBuf::ALIGNMENT);
+                (Err(shut_down()), empty_buf)
             })
         }
     }
 }
 
-type Outcome<T> = (io::Result<T>, AlignedBuf);
+/// The result of an operation, together with the buffer that it has used.
+type Outcome/*>BufResult*/<T> = (io::Result<T>, AlignedBuf);
 
 impl FileBackend for GlommioFile {
     fn alignment(&self) -> u32 {
@@ -193,8 +203,8 @@ impl FileBackend for GlommioFile {
     }
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
-        let direct = Rc::clone(&self.direct);
-        let running = self.core.operate(async move { direct.fdatasync().await });
+        let dma_file = Rc::clone(&self.direct);
+        let running = self.core.operate(async move { dma_file.fdatasync().await });
         async move {
             let flushed = running.await.ok_or_else(shut_down)?;
             flushed.map_err(io::Error::from)

@@ -1,17 +1,17 @@
-//! The glommio runtime: the seam on glommio's executor, one a core.
+//! The glommio runtime: the runtime interface on glommio's executor, one per core.
 //!
-//! What glommio 0.9 needs, and gets here:
-//! - It can park an executor that has runnable tasks (preempted before its first). A ticker of
-//!   10 ms in every executor ends such a park; the preempt timer stays at its default.
-//! - It leaks a descriptor for each executor: cores are started once a process.
-//! - It panics where io_uring is disabled or MEMLOCK is low: the host is probed before.
-//! - It polls a task for the first time inside of the call that spawns it. Ours wait a turn.
-//! - It takes a device for one that can be polled if the first file that it opens there is empty,
-//!   and then every read fails. It is shown another file first.
-//! - A dropped file operation may leave the kernel with memory that goes with the executor. File
-//!   operations therefore run in tasks of their own, to their end, and the shutdown waits for
-//!   them. Sockets use the kernel's readiness and move bytes while they are polled, so that the
-//!   kernel never holds a buffer of theirs.
+//! This module works around these properties of glommio 0.9:
+//! - It can park an executor that has runnable tasks, if it is preempted before the first one. A
+//!   10 ms ticker in every executor ends such a park. The preempt timer stays at its default.
+//! - It leaks a descriptor per executor. So cores are started once per process.
+//! - It panics if io_uring is disabled or MEMLOCK is low. So the host is probed first.
+//! - It first polls a task inside the call that spawns it. Our tasks wait for one turn.
+//! - It assumes that a device can be polled if the first file that it opens there is empty, and
+//!   then every read fails. So it is given another file first.
+//! - After a file operation is dropped, the kernel may still use memory that is freed with the
+//!   executor. So file operations run to completion in their own tasks, and the shutdown waits for
+//!   them. Sockets use readiness and transfer bytes while they are polled, so the kernel never
+//!   holds their buffers.
 
 #[cfg(test)]
 mod conformance_test;

@@ -23,56 +23,59 @@ use crate::blocking::Blocking;
 use crate::cores::{self, CorePlan, Cores, Pulse};
 use crate::{DirEntry, Gate, OpenMode, Options, RuntimeKind, Space, cold, oneshot, probe, sys};
 
-/// How long glommio may sleep on tasks that it has overlooked.
-const TICK: Duration = Duration::from_millis(10);
-/// Glommio adds to an `Instant`, which must not overflow. Longer sleeps end after this, a year.
+/// The period of the heartbeat task, which also bounds how long glommio parks with runnable tasks.
+const TICK/*>TICK_INTERVAL*/: Duration = Duration::from_millis(10);
+/// The longest sleep, one year. Glommio adds the duration to an `Instant`, which must not overflow.
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-/// How long an idle executor polls before it parks, with `spin`: in effect for ever, for the
-/// ticker comes first.
-const SPIN: Duration = Duration::from_secs(1);
+/// How long an idle executor polls before it parks, if `spin` is set. It never parks in effect,
+/// because the ticker fires first.
+const SPIN/*>SPIN_BEFORE_PARK*/: Duration = Duration::from_secs(1);
 
 /// One core of the glommio runtime.
 #[derive(Clone)]
 pub(crate) struct GlommioRuntime(pub(super) Rc<Core>);
 
-pub(super) struct Core {
+/// The state that this crate keeps for one glommio executor.
+pub(super) struct Core/*>GlommioCore*/ {
     id: CoreId,
-    blocking: Blocking,
+    blocking/*>blocking_thread*/: Blocking,
     random: RefCell<Random>,
-    /// A waker of every task that lives, to end it at the shutdown. Bounded by whoever spawns.
-    tasks: RefCell<Slab<Waker>>,
-    closing: Cell<bool>,
-    /// Of a core that spins: the time of its work so far. Glommio tells only what was added since it was last asked.
-    worked: Option<Cell<Duration>>,
-    /// Operations whose memory the kernel may touch. They are not cancelled.
+    /// A waker for every live task, with which the shutdown drops it. The spawners bound their
+    /// number.
+    tasks/*>live_tasks*/: RefCell<Slab<Waker>>,
+    closing/*>is_closing*/: Cell<bool>,
+    /// The total busy time of a spinning core, or `None` if the core parks. Glommio reports only
+    /// the increase since the last query.
+    worked/*>busy_time*/: Option<Cell<Duration>>,
+    /// The operations in flight whose memory the kernel may access. They are never cancelled.
     operations: Gate,
-    /// Devices of which glommio knows whether they can be polled; see `file`.
-    pub(super) probed: RefCell<HashSet<u64>>,
+    /// The devices that glommio has already tested for polled I/O. See `file.rs`.
+    pub(super) probed/*>probed_devices*/: RefCell<HashSet<u64>>,
 }
 
-/// Starts a core for each plan and runs `main` on each. All of them start, or none. Once a
-/// process: glommio leaks a descriptor for each executor.
+/// Starts a core for each plan and runs `main` on each. All of them start, or none. Call it once
+/// per process, because glommio leaks a descriptor per executor.
 ///
 /// # Errors
-/// The host does not allow it, or a thread could not be made.
+/// If the host doesn't support glommio, or a thread can't be created.
 pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
 where
     F: Fn(GlommioRuntime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
 {
-    // Where the host does not allow it, glommio would panic.
+    // Probe first, because glommio panics on a host that doesn't support it.
     probe(RuntimeKind::Glommio).map_err(io::Error::other)?;
-    cores::launch(plans, move |plan, ready, pulse| {
-        let made = Blocking::start().and_then(|blocking| {
+    cores::launch(plans, move |plan, barrier, heartbeat| {
+        let setup = Blocking::start().and_then(|blocking_thread| {
             cores::pin(plan);
-            Ok((executor(plan, options)?, blocking))
+            Ok((executor(plan, options)?, blocking_thread))
         });
-        match made {
-            Err(error) => ready.failed(error),
-            Ok((executor, blocking)) => {
+        match setup {
+            Err(error) => barrier.failed(error),
+            Ok((executor, blocking_thread)) => {
                 let core = Rc::new(Core {
                     id: plan.core,
-                    blocking,
+                    blocking: blocking_thread,
                     random: RefCell::new(Random::new(entropy())),
                     tasks: RefCell::new(Slab::new()),
                     closing: Cell::new(false),
@@ -80,15 +83,16 @@ where
                     operations: Gate::new(),
                     probed: RefCell::new(HashSet::new()),
                 });
-                if ready.up() {
-                    executor.run(run(GlommioRuntime(core), &main, pulse));
+                if barrier.up() {
+                    executor.run(run(GlommioRuntime(core), &main, heartbeat));
                 }
             }
         }
     })
 }
 
-fn executor(plan: CorePlan, options: Options) -> io::Result<LocalExecutor> {
+/// Creates the glommio executor for the calling thread. If it can't spin as requested, it parks.
+fn executor/*>build_executor*/(plan: CorePlan, options: Options) -> io::Result<LocalExecutor> {
     // Only an executor that glommio has bound to a CPU spins.
     if let Some(cpu) = plan.cpu.filter(|_| options.spin) {
         let builder = LocalExecutorBuilder::new(Placement::Fixed(cpu)).spin_before_park(SPIN);
@@ -99,21 +103,23 @@ fn executor(plan: CorePlan, options: Options) -> io::Result<LocalExecutor> {
             }
         }
     }
-    // The thread is pinned already, where that is allowed; glommio's own way refuses where not.
+    // The thread is already pinned if that is allowed. Glommio's own pinning would fail if it is
+    // not.
     let builder = LocalExecutorBuilder::new(Placement::Unbound);
     builder.make().map_err(io::Error::from)
 }
 
-async fn run<F, Fut>(rt: GlommioRuntime, main: &F, pulse: Pulse)
+/// Runs `main` next to the heartbeat task, and then shuts the core down.
+async fn run/*>run_core*/<F, Fut>(rt: GlommioRuntime, main: &F, heartbeat: Pulse)
 where
     F: Fn(GlommioRuntime) -> Fut,
     Fut: Future<Output = ()> + 'static,
 {
-    let rt2 = rt.clone();
+    let ticker_rt = rt.clone();
     rt.spawn(Box::pin(async move {
         loop {
-            pulse.beat();
-            rt2.sleep(TICK).await;
+            heartbeat.beat();
+            ticker_rt.sleep(TICK).await;
         }
     }));
     main(rt.clone()).await;
@@ -125,22 +131,22 @@ impl Core {
     async fn shutdown(&self) {
         self.closing.set(true);
         while !self.tasks.borrow().is_empty() {
-            let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|t| t.1.clone()).collect();
+            let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|(_, waker)| waker.clone()).collect();
             for waker in wakers {
                 waker.wake();
             }
             futures_lite::future::yield_now().await;
         }
         self.operations.close().await;
-        // Turns of the reactor in which it takes in the cancellations.
+        // Give the reactor two turns to process the cancellations.
         for _ in 0..2 {
             Timer::new(Duration::from_millis(1)).await;
         }
     }
 
-    /// Runs an operation to its end, whatever becomes of the future that is returned. None once
-    /// the core shuts down.
-    pub(super) fn operate<T: 'static, O>(
+    /// Runs an operation in its own task, even if the returned future is dropped. The result is
+    /// `None` if the core is shutting down.
+    pub(super) fn operate/*>run_to_completion*/<T: 'static, O>(
         self: &Rc<Self>,
         operation: O,
     ) -> impl Future<Output = Option<T>> + use<T, O>
@@ -150,11 +156,12 @@ impl Core {
         let (tx, rx) = oneshot();
         if let Some(pass) = self.operations.enter() {
             ::glommio::spawn_local(async move {
-                // It would be polled inside of this call; see `spawn`.
+                // Without the yield, glommio would poll the operation inside the call that spawns
+                // it.
                 futures_lite::future::yield_now().await;
-                let out = operation.await;
-                // Nobody may wait for it any more.
-                drop(tx.send(out));
+                let output = operation.await;
+                // The caller may have dropped the future.
+                drop(tx.send(output));
                 drop(pass);
             })
             .detach();
@@ -162,7 +169,8 @@ impl Core {
         rx
     }
 
-    pub(super) fn cold<T, W>(&self, work: W) -> impl Future<Output = io::Result<T>> + use<T, W>
+    /// Runs `work` on the core's blocking thread.
+    pub(super) fn cold/*>run_blocking*/<T, W>(&self, work: W) -> impl Future<Output = io::Result<T>> + use<T, W>
     where
         T: Send + 'static,
         W: FnOnce() -> io::Result<T> + Send + 'static,
@@ -170,7 +178,8 @@ impl Core {
         self.blocking.run(work)
     }
 
-    fn list(self: &Rc<Self>) -> Listed {
+    /// Adds an entry for a new task to the list of live tasks.
+    fn list/*>register_task*/(self: &Rc<Self>) -> Listed {
         Listed {
             core: Rc::clone(self),
             key: self.tasks.borrow_mut().insert(Waker::noop().clone()),
@@ -179,34 +188,35 @@ impl Core {
 }
 
 impl GlommioRuntime {
-    /// In a box, so that what ends it at the shutdown is compiled once.
+    /// Spawns a task that the shutdown can drop. The task is boxed, so that this wrapper is
+    /// compiled once.
     fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()>>>) {
         if self.0.closing.get() {
             return;
         }
         let mut running = Some((task, self.0.list()));
-        let mut spawned = false;
+        let mut was_polled = false;
         let task = poll_fn(move |cx| {
-            let Some((task, listed)) = &mut running else {
+            let Some((task, registration)) = &mut running else {
                 return Poll::Ready(());
             };
             // Glommio polls a task for the first time inside of the call that spawns it, where
             // the caller may be in the middle of a change.
-            if !std::mem::replace(&mut spawned, true) {
-                listed.keep(cx);
+            if !std::mem::replace(&mut was_polled, true) {
+                registration.keep(cx);
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            if !listed.core.closing.get() {
-                listed.keep(cx);
-                if task.as_mut().poll(cx).is_pending() && !listed.core.closing.get() {
+            if !registration.core.closing.get() {
+                registration.keep(cx);
+                if task.as_mut().poll(cx).is_pending() && !registration.core.closing.get() {
                     return Poll::Pending;
                 }
             }
-            // The task first: it leaves the list when nothing of it is left.
-            if let Some((task, listed)) = running.take() {
+            // Drop the task first, so that it stays registered until its destructors have run.
+            if let Some((task, registration)) = running.take() {
                 drop(task);
-                drop(listed);
+                drop(registration);
             }
             Poll::Ready(())
         });
@@ -214,21 +224,21 @@ impl GlommioRuntime {
     }
 }
 
-/// A task's entry in the list of those that live.
-struct Listed {
+/// A guard that removes a task from its core's list of live tasks when it is dropped.
+struct Listed/*>TaskRegistration*/ {
     core: Rc<Core>,
     key: usize,
 }
 
 impl Listed {
-    /// Keeps the waker that ends the task at the shutdown.
-    fn keep(&self, cx: &Context<'_>) {
+    /// Stores the task's current waker, with which the shutdown ends the task.
+    fn keep/*>update_waker*/(&self, cx: &Context<'_>) {
         let mut tasks = self.core.tasks.borrow_mut();
-        let place = &mut tasks[self.key];
-        if !place.will_wake(cx.waker()) {
-            let old = std::mem::replace(place, cx.waker().clone());
+        let registered = &mut tasks[self.key];
+        if !registered.will_wake(cx.waker()) {
+            let old_waker = std::mem::replace(registered, cx.waker().clone());
             drop(tasks);
-            drop(old);
+            drop(old_waker);
         }
     }
 }
@@ -258,11 +268,11 @@ impl RuntimeBackend for GlommioRuntime {
     }
 
     fn busy(&self) -> Duration {
-        let Some(worked) = &self.0.worked else {
+        let Some(busy_time) = &self.0.worked else {
             return sys::thread_time();
         };
-        worked.set(worked.get() + ::glommio::executor().executor_stats().total_runtime());
-        worked.get()
+        busy_time.set(busy_time.get() + ::glommio::executor().executor_stats().total_runtime());
+        busy_time.get()
     }
 
     fn random(&self) -> u64 {

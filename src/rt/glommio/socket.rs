@@ -1,6 +1,6 @@
-//! Sockets on glommio. Bytes move while a future is polled, by calls that do not block; the ring
-//! only tells when to try again. So the kernel never holds a buffer, and a dropped future loses
-//! nothing that has not been handed out.
+//! Sockets on glommio. Non-blocking calls transfer the bytes while a future is polled, and the ring
+//! only signals when to retry. So the kernel never holds a buffer, and a dropped future loses no
+//! bytes.
 
 #![allow(unsafe_code)]
 
@@ -22,7 +22,7 @@ use crate::backend::ListenerBackend;
 use crate::parts::Parts;
 use crate::{Stream, sys};
 
-/// The most that one call receives, in bytes: the room for it is zeroed before.
+/// The most bytes that one call receives. This much of the buffer is zeroed before each call.
 const RECEIVE_BYTES_MAX: usize = 64 * 1024;
 /// The most slices that one call sends.
 const SLICES_MAX: usize = 64;
@@ -30,7 +30,7 @@ const SLICES_MAX: usize = 64;
 /// A connected socket on glommio.
 #[derive(Clone)]
 pub(crate) struct GlommioStream {
-    /// Borrowed within a poll only.
+    /// The shared socket, which is borrowed only during a poll.
     socket: Rc<RefCell<TcpStream>>,
     peer: SocketAddr,
 }
@@ -49,20 +49,22 @@ impl GlommioStream {
         Self::new(TcpStream::connect(address).await.map_err(io::Error::from)?)
     }
 
+    /// Appends the bytes that have arrived to `buf`, and returns their number.
     fn poll_recv(&self, buf: &mut BytesMut, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let before = buf.len();
-        let room = (buf.capacity() - before).min(RECEIVE_BYTES_MAX);
-        buf.resize(before + room, 0);
+        let old_len = buf.len();
+        let spare_bytes = (buf.capacity() - old_len).min(RECEIVE_BYTES_MAX);
+        buf.resize(old_len + spare_bytes, 0);
         let socket = &mut *self.socket.borrow_mut();
-        let polled = Pin::new(socket).poll_read(cx, &mut buf[before..]);
+        let polled = Pin::new(socket).poll_read(cx, &mut buf[old_len..]);
         let count = match &polled {
             Poll::Ready(Ok(count)) => *count,
             _ => 0,
         };
-        buf.truncate(before + count);
+        buf.truncate(old_len + count);
         polled
     }
 
+    /// Sends the remaining `parts`. Returns `Ready` when all are sent, or on an error.
     fn poll_send(&self, parts: &mut Parts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let socket = &mut *self.socket.borrow_mut();
         loop {
@@ -72,7 +74,7 @@ impl GlommioStream {
                 return Poll::Ready(Ok(()));
             };
             let count = match sys::send_now(socket, &slices) {
-                // Tries once more, and leaves the waker with the ring.
+                // Glommio's write tries once more, and registers the waker with the ring.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     ready!(Pin::new(&mut *socket).poll_write(cx, first))?
                 }
@@ -92,7 +94,7 @@ impl Stream for GlommioStream {
         &self,
         mut buf: BytesMut,
     ) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
-        assert!(buf.capacity() > buf.len(), "a receive needs room");
+        assert!(buf.capacity() > buf.len(), "a receive needs spare capacity");
         let this = self.clone();
         async move {
             let result = poll_fn(|cx| this.poll_recv(&mut buf, cx)).await;
@@ -111,58 +113,62 @@ impl Stream for GlommioStream {
     }
 }
 
-type Accepting = Pin<Box<dyn Future<Output = ::glommio::Result<AcceptedTcpStream, ()>>>>;
+/// A boxed accept of glommio that is in flight.
+type Accepting/*>AcceptFuture*/ = Pin<Box<dyn Future<Output = ::glommio::Result<AcceptedTcpStream, ()>>>>;
 
 /// A listening socket on glommio. One accept at a time.
 pub(crate) struct GlommioListener(Rc<Listening>);
 
-struct Listening {
+/// The state that a [`GlommioListener`] shares with its accept futures.
+struct Listening/*>ListenerState*/ {
     core: Rc<Core>,
-    local: SocketAddr,
+    local/*>local_addr*/: SocketAddr,
     socket: Rc<TcpListener>,
-    /// The same socket, for what glommio does not offer.
-    twin: OwnedFd,
+    /// A second descriptor of the socket, for the shutdown that glommio doesn't offer.
+    twin/*>duplicate_fd*/: OwnedFd,
     /// The accept in flight. It outlives the futures that wait for it, so that a dropped accept
     /// loses no connection.
     accepting: RefCell<Option<Accepting>>,
 }
 
 impl GlommioListener {
+    /// Listens on `address` with SO_REUSEPORT.
     pub(super) fn bind(core: Rc<Core>, address: SocketAddr) -> io::Result<Self> {
         let listener = sys::listen(address)?;
-        let twin = listener.try_clone()?;
+        let duplicate_fd = listener.try_clone()?;
         // SAFETY: the descriptor is given away here and owned by nobody else.
         let socket = unsafe { TcpListener::from_raw_fd(listener.into_raw_fd()) };
         Ok(Self(Rc::new(Listening {
             core,
             local: socket.local_addr().map_err(io::Error::from)?,
             socket: Rc::new(socket),
-            twin,
+            twin: duplicate_fd,
             accepting: RefCell::new(None),
         })))
     }
 }
 
 impl Listening {
+    /// Polls the accept in flight, and starts one if there is none.
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<AcceptedTcpStream>> {
-        let mut place = self.accepting.borrow_mut();
-        let accepting = place.get_or_insert_with(|| {
+        let mut in_flight = self.accepting.borrow_mut();
+        let accepting = in_flight.get_or_insert_with(|| {
             let socket = Rc::clone(&self.socket);
             Box::pin(async move { socket.shared_accept().await })
         });
         let accepted = ready!(accepting.as_mut().poll(cx));
-        *place = None;
+        *in_flight = None;
         Poll::Ready(accepted.map_err(io::Error::from))
     }
 }
 
 impl Drop for Listening {
     fn drop(&mut self) {
-        // Dropping an accept that has a connection already would leak its descriptor, and leave
-        // the peer waiting. The shutdown ends the accept; what it took in is closed.
+        // Dropping an accept that already has a connection would leak its descriptor, and leave the
+        // peer waiting. The shutdown ends the accept, and any accepted connection is closed.
         sys::shutdown(&self.twin);
         if let Some(accepting) = self.accepting.take() {
-            let ending = async move { accepting.await.map(|taken| taken.bind_to_executor()) };
+            let ending = async move { accepting.await.map(|accepted| accepted.bind_to_executor()) };
             drop(self.core.operate(ending));
         }
     }
@@ -180,7 +186,7 @@ impl ListenerBackend for GlommioListener {
         async move {
             loop {
                 let accepted = poll_fn(|cx| listening.poll_accept(cx)).await?;
-                // A peer that has gone already is no reason to bother the caller.
+                // Skip a connection that the peer has already closed.
                 if let Ok(stream) = GlommioStream::new(accepted.bind_to_executor()) {
                     return Ok(stream);
                 }

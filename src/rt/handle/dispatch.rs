@@ -1,4 +1,4 @@
-//! The branch between the ring and all other backends.
+//! Dispatches calls statically to the ring, and dynamically to all other backends.
 
 use std::any::Any;
 use std::future::Future;
@@ -10,14 +10,15 @@ use pin_project_lite::pin_project;
 
 use crate::backend::Boxed;
 
-/// The ring's type `R`, or another backend behind the trait object `D`.
+/// The implementation behind a handle: the ring's type `R`, or the trait object `D`.
 pub(super) enum Backend<R, D: ?Sized> {
     Ring(R),
     Other(Rc<D>),
 }
 
 impl<R: Clone + 'static, D: ?Sized> Backend<R, D> {
-    /// Calls `erase` unless `backend` is the ring's.
+    /// Stores `backend` inline if it has the ring's type, and otherwise as the trait object from
+    /// `erase`.
     pub(super) fn new<B: 'static>(backend: B, erase: impl FnOnce(B) -> Rc<D>) -> Self {
         match (&backend as &dyn Any).downcast_ref::<R>() {
             Some(ring) => Self::Ring(ring.clone()),
@@ -37,15 +38,15 @@ impl<R: Clone, D: ?Sized> Clone for Backend<R, D> {
 }
 
 pin_project! {
-    /// The future of an operation: the ring's as it is, or another backend's.
+    /// The future of an operation: inline for the ring, and boxed for any other backend.
     #[project = Projection]
-    pub(super) enum Operation<F, T> {
+    pub(super) enum BackendFuture<F, T> {
         Ring { #[pin] future: F },
         Other { future: Boxed<T> },
     }
 }
 
-impl<T, F: Future<Output = T>> Future for Operation<F, T> {
+impl<T, F: Future<Output = T>> Future for BackendFuture<F, T> {
     type Output = T;
 
     #[inline]
@@ -57,14 +58,15 @@ impl<T, F: Future<Output = T>> Future for Operation<F, T> {
     }
 }
 
-/// Starts an operation that records pass through. `$ring` is the trait that has the ring's method.
+/// Starts an operation on the hot path, without boxing the ring's future. `$ring` is the trait that
+/// has the ring's method.
 macro_rules! inline_on_ring {
     ($backend:expr, $ring:ident::$method:ident($($argument:expr),*)) => {
         match $backend {
-            Backend::Ring(ring) => Operation::Ring {
+            Backend::Ring(ring) => BackendFuture::Ring {
                 future: $ring::$method(ring, $($argument),*),
             },
-            Backend::Other(other) => Operation::Other {
+            Backend::Other(other) => BackendFuture::Other {
                 future: other.$method($($argument),*),
             },
         }

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::io;
 use std::rc::Rc;
 
-use super::dispatch::{Backend, Operation, inline_on_ring};
+use super::dispatch::{Backend, BackendFuture, inline_on_ring};
 use crate::AlignedBuf;
 use crate::backend::{Boxed, FileBackend};
 use crate::ring::RingFile;
@@ -16,16 +16,21 @@ use crate::ring::RingFile;
 #[derive(Clone)]
 pub struct File(Backend<RingFile, dyn DynFile>);
 
-type Read = (io::Result<u32>, AlignedBuf);
-type Written = (io::Result<()>, AlignedBuf);
+/// The number of bytes read or the error, together with the buffer.
+type Read/*>ReadResult*/ = (io::Result<u32>, AlignedBuf);
+/// The result of a write, together with the buffer.
+type Written/*>WriteResult*/ = (io::Result<()>, AlignedBuf);
 
 impl File {
     pub fn new(backend: impl FileBackend) -> Self {
         Self(Backend::new(backend, |file| Rc::new(file) as _))
     }
 
-    /// A power of two from 4096 to 64 KiB: what statx reports for direct I/O, or the physical block if
-    /// that is larger and at most 16 KiB. Another one may be asked for when the file is opened again.
+    /// Returns the required alignment of positions and lengths, a power of two from 4096 bytes to
+    /// 64 KiB.
+    ///
+    /// It is what statx reports for direct I/O, or the physical block if that is larger and at most
+    /// 16 KiB. It may differ when the file is opened again.
     #[inline]
     pub fn alignment(&self) -> u32 {
         match &self.0 {
@@ -34,33 +39,34 @@ impl File {
         }
     }
 
+    /// Returns the length of the file.
     #[track_caller]
     pub fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
         self.erased().bytes()
     }
 
-    /// Whether the file is known to have no name left in any folder.
+    /// Whether the file is known to have no name left in any directory.
     pub fn is_unlinked(&self) -> bool {
         self.erased().is_unlinked()
     }
 
-    /// Reads up to `buf.capacity()` bytes and sets `buf`'s length to what was read; fewer than
-    /// the capacity only at the end of the file.
+    /// Reads up to `buf.capacity()` bytes, and sets the buffer's length to the bytes read. The read
+    /// is short only at the end of the file.
     #[inline]
     #[track_caller]
     pub fn read(&self, buf: AlignedBuf, position: u64) -> impl Future<Output = Read> + 'static {
         inline_on_ring!(&self.0, FileBackend::read(buf, position))
     }
 
-    /// Writes all of `buf[..len]`, without a flush. Short writes are continued inside.
+    /// Writes all of `buf`, without a flush. Short writes are continued internally.
     #[inline]
     #[track_caller]
     pub fn write(&self, buf: AlignedBuf, position: u64) -> impl Future<Output = Written> + 'static {
         inline_on_ring!(&self.0, FileBackend::write(buf, position))
     }
 
-    /// Writes all of `buf[..len]` and makes it durable: when it returns Ok, power loss cannot take
-    /// it. Makes nothing else durable, not even an earlier `write` to this file.
+    /// Writes all of `buf` and makes it durable: after `Ok`, it survives a power loss. Nothing else
+    /// becomes durable, not even an earlier `write` to this file.
     #[inline]
     #[track_caller]
     pub fn commit(
@@ -71,26 +77,27 @@ impl File {
         inline_on_ring!(&self.0, FileBackend::commit(buf, position))
     }
 
-    /// fdatasync: every completed write of this file becomes durable.
+    /// Makes every completed write of this file durable (fdatasync).
     #[inline]
     #[track_caller]
     pub fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
         inline_on_ring!(&self.0, FileBackend::sync_data())
     }
 
-    /// fsync.
+    /// Makes the file's data and all of its metadata durable (fsync).
     #[track_caller]
     pub fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
         self.erased().sync_all()
     }
 
-    /// Any length, aligned or not.
+    /// Truncates or extends the file to `bytes`, which need not be aligned.
     #[track_caller]
     pub fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
         self.erased().set_len(bytes)
     }
 
-    fn erased(&self) -> &dyn DynFile {
+    /// Returns the backend as a trait object.
+    fn erased/*>as_dyn*/(&self) -> &dyn DynFile {
         match &self.0 {
             Backend::Ring(ring) => ring,
             Backend::Other(other) => &**other,
@@ -102,12 +109,14 @@ impl File {
 trait DynFile {
     fn alignment(&self) -> u32;
     fn is_unlinked(&self) -> bool;
+    /// Returns the length of the file.
     #[track_caller]
     fn bytes(&self) -> Boxed<io::Result<u64>>;
     #[track_caller]
     fn read(&self, buf: AlignedBuf, position: u64) -> Boxed<Read>;
     #[track_caller]
     fn write(&self, buf: AlignedBuf, position: u64) -> Boxed<Written>;
+    /// Writes all of `buf` at `position`, and makes these bytes durable.
     #[track_caller]
     fn commit(&self, buf: AlignedBuf, position: u64) -> Boxed<Written>;
     #[track_caller]

@@ -1,15 +1,17 @@
-//! The concrete types that all crates above hold: [`Runtime`], [`File`], [`Listener`] and [`TcpStream`].
+//! The concrete types that all higher crates hold: [`Runtime`], [`File`], [`Listener`] and
+//! [`TcpStream`].
 //!
-//! They are not generic, so each crate is compiled once for the product, the simulator and the tests. A handle is the
-//! ring's own type, or a pointer to any other backend. On the ring, an operation that records pass through costs one
-//! branch, and its future lies inline. Every other operation has its future on the heap, so that it makes no caller's
-//! future larger.
+//! They are not generic, so each crate is compiled once for the product, the simulator and the
+//! tests. A handle is the ring's own type, or a pointer to any other backend. On the ring, an
+//! operation on the path of records costs one branch, and its future is stored inline. Every other
+//! operation has a boxed future, so that it doesn't enlarge its caller's future.
 //!
-//! Every future returned here is `'static`: it owns what it works on. Dropping it abandons the result, never the
-//! memory: an operation that the kernel may still touch keeps its buffer until its last completion. After a drop it is
-//! unknown whether the operation took effect.
+//! Every future returned here is `'static`, and owns its data. Dropping it discards the result, but
+//! never frees memory early: an operation keeps its buffer until the kernel's last completion.
+//! After a drop, it is unknown whether the operation took effect.
 //!
-//! Operations on files and folders are `#[track_caller]`, because the simulator knows each by the line that asks for it.
+//! Operations on files and directories are `#[track_caller]`, because the simulator identifies each
+//! by its call site.
 
 mod dispatch;
 mod file;

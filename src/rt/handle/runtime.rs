@@ -1,4 +1,4 @@
-//! One core of any backend, and the start of cores.
+//! The handle to one core of any backend, and the function that starts cores.
 
 use std::any::Any;
 use std::future::Future;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Monotonic, TimestampMs};
 
-use super::dispatch::{Backend, Operation, inline_on_ring};
+use super::dispatch::{Backend, BackendFuture, inline_on_ring};
 use super::file::File;
 use super::socket::{Listener, TcpStream};
 use crate::backend::{Boxed, RuntimeBackend};
@@ -20,14 +20,16 @@ use crate::{
     CorePlan, Cores, DirEntry, OpenMode, Options, RuntimeKind, Space, epoll, glommio, ring,
 };
 
-/// One core: tasks, timers, files and sockets. It is cheap to clone and never leaves its thread.
+/// A handle to one core's tasks, timers, files and sockets. It is cheap to clone, and never leaves
+/// its thread.
 #[derive(Clone)]
 pub struct Runtime(Backend<RingRuntime, dyn DynRuntime>);
 
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
-/// A thread, a ring or an executor could not be made; [`probe`](fn@crate::probe) says why in plain words.
+/// If a thread, a ring or an executor can't be created. [`probe`](fn@crate::probe) explains the
+/// cause.
 pub fn start<F, Fut>(
     kind: RuntimeKind,
     plans: Vec<CorePlan>,
@@ -41,7 +43,8 @@ where
     start_boxed(kind, plans, options, Box::new(move |rt| Box::pin(main(rt))))
 }
 
-/// Apart from [`start`], so that the runtimes are compiled here and not with each `main`.
+/// Starts the cores of the chosen runtime. It is separate from the generic [`start`], so that the
+/// runtimes are compiled once and not with each `main`.
 fn start_boxed(
     kind: RuntimeKind,
     plans: Vec<CorePlan>,
@@ -60,16 +63,18 @@ impl Runtime {
         Self(Backend::new(backend, |rt| Rc::new(rt) as _))
     }
 
-    /// The calling thread, which runs a `LocalRuntime` or a `LocalSet` of tokio. It can't [open](Self::open) files.
+    /// Returns a runtime for the calling thread, which must run a `LocalRuntime` or a `LocalSet` of
+    /// tokio. It can't [open](Self::open) files.
     pub fn housekeeping() -> Self {
         Self::new(Housekeeping)
     }
 
-    /// What [`Runtime::new`] was given. None if that has another type.
+    /// Returns the backend that was passed to [`Runtime::new`], or `None` if its type is not `B`.
     pub fn backend<B: RuntimeBackend>(&self) -> Option<&B> {
         (self.erased() as &dyn Any).downcast_ref()
     }
 
+    /// Returns the id of this core.
     #[inline]
     pub fn core(&self) -> CoreId {
         match &self.0 {
@@ -78,6 +83,7 @@ impl Runtime {
         }
     }
 
+    /// Returns the time of the monotonic clock.
     #[inline]
     pub fn now(&self) -> Monotonic {
         match &self.0 {
@@ -86,6 +92,7 @@ impl Runtime {
         }
     }
 
+    /// Returns the wall-clock time, which may jump.
     #[inline]
     pub fn wall(&self) -> TimestampMs {
         match &self.0 {
@@ -94,18 +101,20 @@ impl Runtime {
         }
     }
 
-    /// For how long this core has worked since its start, without the time in which it was parked or spun. Work takes no
-    /// time in a simulation.
-    pub fn busy(&self) -> Duration {
+    /// Returns how long this core has worked since its start, without the time spent parked or
+    /// spinning. Work takes no time in a simulation.
+    pub fn busy/*>busy_time*/(&self) -> Duration {
         self.erased().busy()
     }
 
-    /// From a generator seeded at start: repeatable under simulation.
+    /// Returns a number from a generator that was seeded at startup. A simulation repeats the
+    /// sequence.
     pub fn random(&self) -> u64 {
         self.erased().random()
     }
 
-    /// Bytes that nobody can predict, for nonces and salts. Only a simulation repeats them.
+    /// Fills `bytes` with unpredictable random bytes, for nonces and salts. Only a simulation
+    /// repeats them.
     pub fn secret_random(&self, bytes: &mut [u8]) {
         self.erased().secret_random(bytes);
     }
@@ -116,7 +125,7 @@ impl Runtime {
         self.erased().spawn(Box::pin(task));
     }
 
-    /// Cancel-safe.
+    /// Waits until `duration` has passed. Cancel-safe.
     #[inline]
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
         inline_on_ring!(&self.0, RuntimeBackend::sleep(duration))
@@ -128,8 +137,8 @@ impl Runtime {
         inline_on_ring!(&self.0, RuntimeBackend::yield_now())
     }
 
-    /// Opens a file for direct I/O. For writing it is open once at a time: another such open waits
-    /// a moment for the first to be closed, then fails with `ResourceBusy`.
+    /// Opens a file for direct I/O. A file has one writer at a time. A second open for writing
+    /// waits briefly for the first to be closed, and then fails with `ResourceBusy`.
     #[track_caller]
     pub fn open(
         &self,
@@ -139,7 +148,8 @@ impl Runtime {
         self.erased().open(path, mode)
     }
 
-    /// Renames over `to`. Durable only after `sync_dir` of the folder.
+    /// Renames `from` to `to`, and replaces an existing file. This is durable only after a
+    /// `sync_dir`.
     #[track_caller]
     pub fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         self.erased().rename(from, to)
@@ -150,19 +160,19 @@ impl Runtime {
         self.erased().remove_file(path)
     }
 
-    /// Creates the folder and its parents; fine if it exists.
+    /// Creates a directory and its parents. Succeeds if it exists.
     #[track_caller]
     pub fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         self.erased().create_dir_all(path)
     }
 
-    /// Removes the folder and all in it; fine if it does not exist.
+    /// Removes a directory with its contents. Succeeds if it doesn't exist.
     #[track_caller]
     pub fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         self.erased().remove_dir_all(path)
     }
 
-    /// Sorted by name; `NotFound` if the folder does not exist.
+    /// Lists a directory, sorted by name. Fails with `NotFound` if it doesn't exist.
     #[track_caller]
     pub fn read_dir(
         &self,
@@ -171,19 +181,20 @@ impl Runtime {
         self.erased().read_dir(path)
     }
 
-    /// Makes names in this folder durable.
+    /// Makes the creations, renames and removals in a directory durable.
     #[track_caller]
     pub fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         self.erased().sync_dir(path)
     }
 
-    /// Reads a small file whole (buffered).
+    /// Reads a whole small file through the page cache.
     #[track_caller]
     pub fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
         self.erased().read_small(path)
     }
 
-    /// Replaces a small file: temporary file, flush, rename, flush of the folder. Durable when Ok.
+    /// Replaces a small file atomically and durably: writes and flushes a temporary file, renames
+    /// it, and flushes the directory.
     #[track_caller]
     pub fn write_small(
         &self,
@@ -193,14 +204,15 @@ impl Runtime {
         self.erased().write_small(path, bytes)
     }
 
+    /// Returns the size and free space of the file system that contains `path`.
     #[track_caller]
     pub fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
         self.erased().space(path)
     }
 
-    /// Runs work that would hold the core for too long on the thread for cold work, after what
-    /// waits there. Dropping the future abandons the result; the work is done all the same, unless
-    /// so much waits already that it waits for room.
+    /// Runs work that would occupy the core for too long on its blocking thread, after the jobs
+    /// queued there. Dropping the future discards the result. The work still runs, unless it was
+    /// waiting for space in the queue.
     ///
     /// # Errors
     /// If the runtime ends first: the work was not done.
@@ -211,11 +223,11 @@ impl Runtime {
         typed(self.erased().compute(Box::new(move || Box::new(work()))))
     }
 
-    /// Runs a step of a TLS handshake or a password check on a thread that does nothing else. Work
-    /// whose future is dropped before its turn is not done.
+    /// Runs a step of a TLS handshake or a password check on a dedicated thread. The work is
+    /// skipped if its future is dropped before it starts.
     ///
     /// # Errors
-    /// `WouldBlock` if too much waits already: the work was not done.
+    /// `WouldBlock` if the thread's queue is full. The work is not run.
     pub fn crypto<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -223,14 +235,14 @@ impl Runtime {
         typed(self.erased().crypto(Box::new(move || Box::new(work()))))
     }
 
-    /// The addresses of a host, which may be given as an address. It waits for as long as the name server takes.
+    /// Resolves a host name or a literal IP address. It waits as long as the name server takes.
     pub fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
         self.erased().resolve(host)
     }
 
-    /// The address from which this machine reaches another one. Nothing is sent.
-    pub fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {
-        self.erased().source_address(to)
+    /// Returns the local address from which this machine reaches `destination`. Nothing is sent.
+    pub fn source_address(&self, destination: IpAddr) -> io::Result<IpAddr> {
+        self.erased().source_address(destination)
     }
 
     /// Whether the address belongs to this machine. Nothing is sent.
@@ -246,6 +258,7 @@ impl Runtime {
         self.erased().listen(address)
     }
 
+    /// Opens a TCP connection with TCP_NODELAY.
     pub fn connect(
         &self,
         address: SocketAddr,
@@ -253,8 +266,9 @@ impl Runtime {
         self.erased().connect(address)
     }
 
+    /// Returns the backend as a trait object.
     #[inline]
-    fn erased(&self) -> &dyn DynRuntime {
+    fn erased/*>as_dyn*/(&self) -> &dyn DynRuntime {
         match &self.0 {
             Backend::Ring(ring) => ring,
             Backend::Other(other) => &**other,
@@ -262,11 +276,13 @@ impl Runtime {
     }
 }
 
-/// Work for another thread, and its result.
-type Job = Box<dyn FnOnce() -> Output + Send>;
-type Output = Box<dyn Any + Send>;
+/// A closure for another thread, with the type of its result erased.
+type Job/*>ErasedJob*/ = Box<dyn FnOnce() -> Output + Send>;
+/// The result of a [`Job`], which the caller downcasts.
+type Output/*>ErasedOutput*/ = Box<dyn Any + Send>;
 
-async fn typed<T: 'static>(job: Boxed<io::Result<Output>>) -> io::Result<T> {
+/// Awaits a job, and restores the type of its result.
+async fn typed/*>downcast_output*/<T: 'static>(job: Boxed<io::Result<Output>>) -> io::Result<T> {
     let output = job.await?.downcast();
     Ok(*output.expect("a backend returns the result of the job that it was given"))
 }
@@ -275,8 +291,9 @@ async fn typed<T: 'static>(job: Boxed<io::Result<Output>>) -> io::Result<T> {
 trait DynRuntime: Any {
     fn core(&self) -> CoreId;
     fn now(&self) -> Monotonic;
+    /// Returns the wall-clock time.
     fn wall(&self) -> TimestampMs;
-    fn busy(&self) -> Duration;
+    fn busy/*>busy_time*/(&self) -> Duration;
     fn random(&self) -> u64;
     fn secret_random(&self, bytes: &mut [u8]);
     fn spawn(&self, task: Boxed<()>);
@@ -302,10 +319,12 @@ trait DynRuntime: Any {
     fn write_small(&self, path: &Path, bytes: Vec<u8>) -> Boxed<io::Result<()>>;
     #[track_caller]
     fn space(&self, path: &Path) -> Boxed<io::Result<Space>>;
+    /// Runs CPU-heavy work on another thread.
     fn compute(&self, job: Job) -> Boxed<io::Result<Output>>;
+    /// Runs a step of a TLS handshake or a password check on the crypto thread.
     fn crypto(&self, job: Job) -> Boxed<io::Result<Output>>;
     fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>>;
-    fn source_address(&self, to: IpAddr) -> io::Result<IpAddr>;
+    fn source_address(&self, destination: IpAddr) -> io::Result<IpAddr>;
     fn has_address(&self, address: IpAddr) -> bool;
     fn listen(&self, address: SocketAddr) -> Boxed<io::Result<Listener>>;
     fn connect(&self, address: SocketAddr) -> Boxed<io::Result<TcpStream>>;
@@ -401,8 +420,8 @@ impl<B: RuntimeBackend> DynRuntime for B {
         RuntimeBackend::resolve(self, host)
     }
 
-    fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {
-        RuntimeBackend::source_address(self, to)
+    fn source_address(&self, destination: IpAddr) -> io::Result<IpAddr> {
+        RuntimeBackend::source_address(self, destination)
     }
 
     fn has_address(&self, address: IpAddr) -> bool {
@@ -426,7 +445,7 @@ mod tests {
     use crate::conformance::Harness;
     use crate::real_host::RealHost;
 
-    /// Every backend would work behind the pointer, so no other test notices if the ring lands there.
+    /// The ring would also work as a trait object, so no other test would notice if it became one.
     #[test]
     fn the_ring_is_inline_and_no_other_runtime_is() {
         for kind in [RuntimeKind::Ring, RuntimeKind::Epoll, RuntimeKind::Glommio] {

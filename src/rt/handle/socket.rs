@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::dispatch::{Backend, Operation, inline_on_ring};
+use super::dispatch::{Backend, BackendFuture, inline_on_ring};
 use crate::Stream;
 use crate::backend::{Boxed, ListenerBackend};
 use crate::ring::RingStream;
@@ -20,12 +20,13 @@ impl Listener {
         Self(Box::new(backend))
     }
 
-    /// With port 0 in the request, the port that was given.
+    /// Returns the bound address. If port 0 was requested, it has the port that was assigned.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
 
-    /// Cancel-safe. `EMFILE` and the like come back as errors; the caller backs off.
+    /// Waits for the next connection. Cancel-safe. After an error such as `EMFILE`, the caller
+    /// should back off.
     pub fn accept(&self) -> impl Future<Output = io::Result<TcpStream>> + 'static {
         self.0.accept()
     }
@@ -40,7 +41,8 @@ impl TcpStream {
         Self(Backend::new(backend, |stream| Rc::new(stream) as _))
     }
 
-    fn erased(&self) -> &dyn DynStream {
+    /// Returns the backend as a trait object.
+    fn erased/*>as_dyn*/(&self) -> &dyn DynStream {
         match &self.0 {
             Backend::Ring(ring) => ring,
             Backend::Other(other) => &**other,

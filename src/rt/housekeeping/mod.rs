@@ -1,7 +1,9 @@
-//! The backend of the housekeeping thread, which shares a local runtime of tokio with HTTP and signals.
+//! The backend of the housekeeping thread, which shares a local tokio runtime with HTTP and
+//! signals.
 //!
-//! No record passes here, so it has no direct files. Each operation on a file has a thread to itself: one that hangs
-//! delays no other, and only operations that are awaited in turn keep their order.
+//! It handles no records, so it has no direct I/O. Each file operation runs on its own thread. So
+//! one that hangs delays no other, and operations are ordered only if each is awaited before the
+//! next.
 
 mod runtime;
 mod socket;

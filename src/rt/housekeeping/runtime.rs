@@ -13,11 +13,12 @@ use crate::backend::{Boxed, RuntimeBackend};
 use crate::ring::RingRuntime;
 use crate::{DirEntry, HOUSEKEEPING, OpenMode, Space, cold, sys};
 
+/// The backend that runs on the calling thread's local tokio runtime.
 #[derive(Clone)]
-pub(crate) struct Housekeeping;
+pub(crate) struct Housekeeping/*>HousekeepingRuntime*/;
 
-/// The work starts at once, and goes on if the future is dropped.
-fn blocking<T: Send + 'static>(
+/// Runs `work` on tokio's blocking pool. It starts at once, and continues if the future is dropped.
+fn blocking/*>run_blocking*/<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> impl Future<Output = io::Result<T>> + 'static {
     let started = tokio::task::spawn_blocking(work);
@@ -25,7 +26,7 @@ fn blocking<T: Send + 'static>(
 }
 
 impl RuntimeBackend for Housekeeping {
-    /// None is ever opened.
+    /// A placeholder, because this backend never opens a file.
     type File = <RingRuntime as RuntimeBackend>::File;
     type Listener = TokioListener;
     type Stream = TokioSocket;

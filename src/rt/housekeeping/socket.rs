@@ -11,21 +11,20 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use crate::Stream;
 use crate::backend::ListenerBackend;
 
+/// The most connections that the kernel queues for a listener until they are accepted.
 const BACKLOG: u32 = 1024;
 
-/// A connection. It ends with its last clone.
+/// A TCP connection on tokio. It is closed when its last clone is dropped.
 #[derive(Clone)]
 pub struct TokioSocket {
     stream: Arc<TcpStream>,
     peer: SocketAddr,
 }
 
+/// A listening socket on tokio.
 pub(crate) struct TokioListener(Arc<TcpListener>);
 
-/// Listens beside the cores' own listeners, which come later.
-///
-/// # Errors
-/// What the kernel says.
+/// Listens with SO_REUSEPORT, so that the cores can later listen on the same port.
 pub(super) fn listen(address: SocketAddr) -> io::Result<TokioListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -37,8 +36,7 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<TokioListener> {
     Ok(TokioListener(Arc::new(socket.listen(BACKLOG)?)))
 }
 
-/// # Errors
-/// What the kernel says.
+/// Opens a TCP connection to `address`.
 pub(super) async fn connect(address: SocketAddr) -> io::Result<TokioSocket> {
     Ok(TokioSocket::new(
         TcpStream::connect(address).await?,
@@ -64,7 +62,7 @@ impl ListenerBackend for TokioListener {
 
 impl TokioSocket {
     pub fn new(stream: TcpStream, peer: SocketAddr) -> Self {
-        // It only fails for a connection that has ended, and the first read says so.
+        // This fails only if the connection is closed, which the first read reports.
         drop(stream.set_nodelay(true));
         let stream = Arc::new(stream);
         Self { stream, peer }
@@ -112,7 +110,8 @@ impl Stream for TokioSocket {
     }
 
     fn close(&self) {
-        // tokio has no shutdown for a shared stream. If this fails, the connection has ended or ends with the drop.
+        // tokio has no shutdown for a shared stream. If this fails, the connection has ended or
+        // ends with the drop.
         if let Ok(descriptor) = self.stream.as_fd().try_clone_to_owned() {
             drop(std::net::TcpStream::from(descriptor).shutdown(Shutdown::Both));
         }
@@ -126,23 +125,23 @@ mod tests {
     #[tokio::test]
     async fn all_parts_arrive_in_order_and_a_close_ends_a_receive() {
         let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
-        let one = connect(listener.local_addr().unwrap()).await.unwrap();
-        let other = listener.accept().await.unwrap();
+        let client = connect(listener.local_addr().unwrap()).await.unwrap();
+        let server = listener.accept().await.unwrap();
         // More than the kernel's buffers hold.
         let parts: Vec<Bytes> = (0..3).map(|n| vec![n; 4 << 20].into()).collect();
-        let all = parts.concat();
-        let mut received = BytesMut::with_capacity(all.len());
+        let expected = parts.concat();
+        let mut received = BytesMut::with_capacity(expected.len());
         let receiving = async {
-            while received.len() < all.len() {
-                let (count, buf) = other.recv(std::mem::take(&mut received)).await;
+            while received.len() < expected.len() {
+                let (count, buf) = server.recv(std::mem::take(&mut received)).await;
                 assert!(count.unwrap() > 0);
                 received = buf;
             }
         };
-        tokio::join!(one.send(parts), receiving).0.unwrap();
-        assert!(received == all);
-        let closing = async { other.close() };
-        let ((count, _), ()) = tokio::join!(other.recv(BytesMut::with_capacity(1)), closing);
+        tokio::join!(client.send(parts), receiving).0.unwrap();
+        assert!(received == expected);
+        let closing = async { server.close() };
+        let ((count, _), ()) = tokio::join!(server.recv(BytesMut::with_capacity(1)), closing);
         assert_eq!(count.unwrap(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! The ring runtime under the suite.
+//! Runs the conformance suite on the ring runtime.
 
 use std::time::Duration;
 
@@ -46,11 +46,11 @@ fn a_panic_in_a_task_ends_the_process() {
 }
 
 #[test]
-fn a_short_write_is_continued_and_its_failure_told() {
-    let name = "ring::conformance_test::a_short_write_is_continued_and_its_failure_told";
+fn a_short_write_is_continued_and_its_failure_reported() {
+    let name = "ring::conformance_test::a_short_write_is_continued_and_its_failure_reported";
     real_host::alone(name, || {
         for commit in [CommitMode::LinkedFlush, CommitMode::Dsync] {
-            real_host::a_short_write_is_continued_and_its_failure_told(&ring(false, commit));
+            real_host::a_short_write_is_continued_and_its_failure_reported(&ring(false, commit));
         }
     });
 }

@@ -1,7 +1,7 @@
-//! The ring and its slab: submits operations, owns their memory, reaps completions.
+//! The io_uring driver: submits operations, owns their memory, and reaps their completions.
 //!
-//! No borrow of the slab is held while a waker is called or a value of somebody else is dropped:
-//! both may come back here.
+//! The slab is never borrowed while a waker is called or a caller's value is dropped, because both
+//! may re-enter the driver.
 
 #![allow(unsafe_code)]
 
@@ -23,21 +23,26 @@ use super::state::{Chain, State, Sweep};
 use crate::executor::Remote;
 use crate::sys;
 
-/// One core's ring.
-pub(crate) struct Driver {
+/// How long the shutdown waits in the kernel before it checks the cancelled operations again.
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// One core's io_uring instance, with its operations in flight.
+pub(crate) struct Driver/*>RingDriver*/ {
     state: RefCell<State>,
-    /// Kept between reaps so that waking allocates nothing.
-    woken: RefCell<Vec<Waker>>,
+    /// An empty vector that each reap reuses, so that waking allocates nothing.
+    woken/*>waker_buffer*/: RefCell<Vec<Waker>>,
 }
 
-/// How other threads end the park of a ring.
-pub(crate) struct Bell {
-    /// A second descriptor of the ring, so that the number stays right for as long as anybody may send to it.
+/// The descriptors with which other threads wake a core that is parked in its ring.
+pub(crate) struct Unparker {
+    /// A duplicate of the ring's descriptor, which stays valid as long as another core may send to
+    /// it.
     ring: OwnedFd,
-    event: OwnedFd,
+    /// The eventfd that threads without a ring signal.
+    event/*>eventfd*/: OwnedFd,
 }
 
-impl Bell {
+impl Unparker {
     /// Wakes the core from a thread without a ring.
     pub(super) fn signal(&self) {
         sys::signal(&self.event);
@@ -52,79 +57,81 @@ impl Driver {
         }))
     }
 
-    /// The way for other threads to this ring. Made once.
-    pub(super) fn bell(&self) -> io::Result<Bell> {
+    /// Creates the unparker of this ring, and starts to read its eventfd. Called once.
+    pub(super) fn unparker(&self) -> io::Result<Unparker> {
         let state = self.state.borrow();
         let ring = state.ring.as_ref().ok_or(io::ErrorKind::NotConnected)?;
         // SAFETY: the ring is open for as long as the borrow.
         let ring = unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) }.try_clone_to_owned()?;
         drop(state);
-        let event = sys::event()?;
-        self.watch(&Rc::new(event.try_clone()?));
-        Ok(Bell { ring, event })
+        let eventfd = sys::event()?;
+        self.watch(&Rc::new(eventfd.try_clone()?));
+        Ok(Unparker { ring, event: eventfd })
     }
 
-    /// Starts an operation, refused (ENOBUFS) at the limit and after the shutdown.
+    /// Queues an operation for submission. It fails with ENOBUFS at the limit on operations, and
+    /// after the shutdown.
     ///
     /// # Safety
-    /// Every pointer in `chain` points to what `keep` owns on the heap, and stays right for as
-    /// long as `keep` is not touched. Every descriptor in it is `descriptor`.
+    /// Every pointer in `chain` must point to heap memory that `memory` owns, and stay valid as
+    /// long as `memory` is not accessed. Every descriptor in `chain` must be `descriptor`.
     pub(super) unsafe fn submit(
         self: &Rc<Self>,
         descriptor: &Rc<OwnedFd>,
-        keep: Keep,
+        memory: Keep,
         chain: Chain,
     ) -> Op {
         let mut state = self.state.borrow_mut();
-        let fate = if state.is_full() {
-            Fate::Refused(keep)
+        let op_state = if state.is_full() {
+            Fate::Refused(memory)
         } else {
-            let halves = chain.halves();
-            let ticket = state.insert(
+            let entry_count = chain.halves();
+            let op_id = state.insert(
                 Work::Single(Single {
                     waker: None,
-                    halves,
-                    awaited: halves,
+                    halves: entry_count,
+                    awaited: entry_count,
                     results: [0; 2],
                     flags: 0,
                     abandoned: false,
-                    keep,
+                    keep: memory,
                 }),
                 Some(Rc::clone(descriptor)),
             );
-            // SAFETY: the slot now holds both until the last completion; see above.
-            unsafe { state.push(chain.with_ticket(ticket)) };
-            Fate::Submitted(ticket)
+            // SAFETY: the slot now holds the memory and the descriptor until the last completion.
+            unsafe { state.push(chain.with_ticket(op_id)) };
+            Fate::Submitted(op_id)
         };
         drop(state);
         Op {
             driver: Rc::clone(self),
-            fate,
+            fate: op_state,
         }
     }
 
-    /// Keeps a read of the event counter standing, so that a signal ends a park.
-    fn watch(&self, event: &Rc<OwnedFd>) {
+    /// Keeps a read of the eventfd in flight, so that a signal ends a park.
+    fn watch/*>watch_eventfd*/(&self, eventfd: &Rc<OwnedFd>) {
         let mut state = self.state.borrow_mut();
-        let ticket = state.insert(Work::Event(Box::new([0; 8])), Some(Rc::clone(event)));
-        state.push_event_read(ticket);
+        let op_id = state.insert(Work::Event(Box::new([0; 8])), Some(Rc::clone(eventfd)));
+        state.push_event_read(op_id);
     }
 
-    /// Sends a wake-up to another core's ring with the next submission. False after the shutdown.
-    pub(super) fn send_wake(&self, to: &Arc<Remote<Self>>) -> bool {
+    /// Sends a wake-up to another core's ring with the next submission. Returns false at the limit
+    /// on operations, and after the shutdown.
+    pub(super) fn send_wake(&self, target: &Arc<Remote<Self>>) -> bool {
         let mut state = self.state.borrow_mut();
         if state.is_full() {
             return false;
         }
-        let ticket = state.insert(Work::Wake(Arc::clone(to)), None);
-        let ring = types::Fd(to.bell().ring.as_raw_fd());
+        let op_id = state.insert(Work::Wake(Arc::clone(target)), None);
+        let ring = types::Fd(target.unparker().ring.as_raw_fd());
         let entry = opcode::MsgRingData::new(ring, 0, WOKEN, None).build();
         // SAFETY: no pointers; the slot keeps the other ring's descriptor open.
-        unsafe { state.push(Chain::One(entry).with_ticket(ticket)) };
+        unsafe { state.push(Chain::One(entry).with_ticket(op_id)) };
         true
     }
 
-    /// Submits what waits and lets the kernel run what it deferred, without waiting.
+    /// Submits the queued entries and lets the kernel run its deferred work, without waiting.
     pub(super) fn submit_queued(&self) {
         let mut state = self.state.borrow_mut();
         if state.wants_kernel() {
@@ -132,78 +139,81 @@ impl Driver {
         }
     }
 
-    /// Submits what waits, then waits for a completion, at most for `limit`.
-    pub(super) fn submit_and_wait(&self, limit: Duration) {
-        self.state.borrow_mut().enter(Some(limit));
+    /// Submits the queued entries, and waits for a completion, at most for `timeout`.
+    pub(super) fn submit_and_wait(&self, timeout: Duration) {
+        self.state.borrow_mut().enter(Some(timeout));
     }
 
-    /// Takes completions off the queue and wakes those who wait for them. Returns how many.
-    pub(super) fn complete(&self) -> usize {
-        let mut sweep = Sweep {
+    /// Drains the completion queue, and wakes the waiting tasks. Returns the number of completions.
+    pub(super) fn complete/*>reap_completions*/(&self) -> usize {
+        let mut reaped = Sweep {
             woken: self.woken.take(),
             ..Sweep::default()
         };
         let mut state = self.state.borrow_mut();
-        state.sweep(&mut sweep);
-        for ticket in sweep.cancel.drain(..) {
-            state.cancel(ticket, 1);
+        state.sweep(&mut reaped);
+        for op_id in reaped.cancel.drain(..) {
+            state.cancel(op_id, 1);
         }
-        if let Some(ticket) = sweep.event {
-            state.push_event_read(ticket);
+        if let Some(op_id) = reaped.event {
+            state.push_event_read(op_id);
         }
         drop(state);
-        for remote in sweep.undelivered {
-            remote.bell().signal();
+        // A wake-up that failed as a message between rings is repeated through the eventfd.
+        for remote in reaped.undelivered {
+            remote.unparker().signal();
         }
-        drop(sweep.garbage);
-        for waker in sweep.woken.drain(..) {
+        drop(reaped.garbage);
+        for waker in reaped.woken.drain(..) {
             waker.wake();
         }
-        // Waking may not reap, so nobody has put anything here meanwhile.
-        self.woken.replace(sweep.woken);
-        sweep.count
+        // Wakers never reap, so the buffer was not used meanwhile.
+        self.woken.replace(reaped.woken);
+        reaped.count
     }
 
-    /// Cancels everything and waits until the kernel has let go of the last buffer. Whatever
-    /// still holds an operation afterwards gets ENOBUFS from it, and no memory is shared.
+    /// Cancels all operations, and waits until the kernel has released the last buffer. Later
+    /// operations fail with ENOBUFS, and share no memory with the kernel.
     pub(super) fn close(&self) {
         let mut state = self.state.borrow_mut();
         state.closing = true;
-        let live: Vec<(Ticket, u8)> = state.live().collect();
-        for (ticket, halves) in live {
-            state.cancel(ticket, halves);
+        let in_flight: Vec<(Ticket, u8)> = state.live().collect();
+        for (op_id, entry_count) in in_flight {
+            state.cancel(op_id, entry_count);
         }
         drop(state);
         loop {
             self.complete();
             let mut state = self.state.borrow_mut();
             if state.live().next().is_none() && state.backlog.is_empty() {
-                // The ring goes first: only then is the last memory it could know of freed.
+                // Close the ring first. Only then may the last memory that it refers to be freed.
                 let ring = state.ring.take();
                 drop(state);
                 drop(ring);
                 return;
             }
-            state.enter(Some(Duration::from_millis(50)));
+            state.enter(Some(SHUTDOWN_POLL_INTERVAL));
         }
     }
 
-    fn poll_op(&self, ticket: Ticket, cx: &mut Context<'_>) -> Poll<Done> {
+    /// Returns an operation's results and frees its slot once it has completed. Until then, it
+    /// registers the waker.
+    fn poll_op(&self, op_id: Ticket, cx: &mut Context<'_>) -> Poll<Done> {
         let mut state = self.state.borrow_mut();
-        let slot = state.slot(ticket);
+        let slot = state.slot(op_id);
         let Work::Single(single) = &mut slot.work else {
-            unreachable!("the ticket was given for a single operation")
+            unreachable!("the id belongs to a single operation")
         };
         if single.awaited > 0 {
-            let old = keep_waker(&mut single.waker, cx);
+            let old_waker = keep_waker(&mut single.waker, cx);
             drop(state);
-            drop(old);
+            drop(old_waker);
             return Poll::Pending;
         }
-        let slot = state.slots.remove(ticket.key as usize);
+        let slot = state.slots.remove(op_id.key as usize);
         drop(state);
         let Work::Single(single) = slot.work else {
-            unreachable!("looked at above")
+            unreachable!("the variant was checked above")
         };
         Poll::Ready(Done {
             results: single.results,
@@ -212,117 +222,126 @@ impl Driver {
         })
     }
 
-    /// The future is gone.
-    fn abandon(&self, ticket: Ticket) {
+    /// Cancels an operation whose future was dropped. Its slot keeps the memory until the last
+    /// completion.
+    fn abandon(&self, op_id: Ticket) {
         let mut state = self.state.borrow_mut();
-        let Work::Single(single) = &mut state.slot(ticket).work else {
-            unreachable!("the ticket was given for a single operation")
+        let Work::Single(single) = &mut state.slot(op_id).work else {
+            unreachable!("the id belongs to a single operation")
         };
         let waker = single.waker.take();
         single.abandoned = true;
-        let halves = single.halves;
-        let garbage = if single.awaited == 0 {
-            Some(state.slots.remove(ticket.key as usize))
+        let entry_count = single.halves;
+        let finished_slot = if single.awaited == 0 {
+            Some(state.slots.remove(op_id.key as usize))
         } else {
-            // A pair is cancelled whole: to the half that has completed it means nothing.
-            state.cancel(ticket, halves);
+            // Cancel both entries of a pair. That has no effect on one that has completed.
+            state.cancel(op_id, entry_count);
             None
         };
         drop(state);
-        drop((waker, garbage));
+        drop((waker, finished_slot));
     }
 
-    /// Starts a multishot accept; None at the limit and after the shutdown.
+    /// Starts a multishot accept. Returns `None` at the limit on operations, and after the
+    /// shutdown.
     pub(super) fn arm_accept(&self, listener: &Rc<OwnedFd>) -> Option<Ticket> {
         let mut state = self.state.borrow_mut();
         if state.is_full() {
             return None;
         }
-        let work = Work::Accept(Accept {
+        let kind = Work::Accept(Accept {
             waker: None,
             accepted: VecDeque::new(),
             finished: false,
             cancelled: false,
             abandoned: false,
         });
-        let ticket = state.insert(work, Some(Rc::clone(listener)));
+        let op_id = state.insert(kind, Some(Rc::clone(listener)));
         let entry = opcode::AcceptMulti::new(types::Fd(listener.as_raw_fd()))
             .flags(libc::SOCK_CLOEXEC)
             .build();
         // SAFETY: no pointers; the slot keeps the descriptor open.
-        unsafe { state.push(Chain::One(entry).with_ticket(ticket)) };
-        Some(ticket)
+        unsafe { state.push(Chain::One(entry).with_ticket(op_id)) };
+        Some(op_id)
     }
 
-    /// The next connection; `Ready(None)` if this accept has ended and must be armed anew.
+    /// Polls a multishot accept for its next connection. Returns `Ready(None)` if the accept has
+    /// ended, and must be armed again.
     pub(super) fn poll_accept(
         &self,
-        ticket: Ticket,
+        op_id: Ticket,
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<OwnedFd>>> {
         let mut state = self.state.borrow_mut();
-        let Work::Accept(accept) = &mut state.slot(ticket).work else {
-            unreachable!("the ticket was given for an accept")
+        let Work::Accept(accept) = &mut state.slot(op_id).work else {
+            unreachable!("the id belongs to an accept")
         };
         if let Some(connection) = accept.accepted.pop_front() {
             return Poll::Ready(Some(connection));
         }
         if accept.finished {
-            let slot = state.slots.remove(ticket.key as usize);
+            let slot = state.slots.remove(op_id.key as usize);
             drop(state);
             drop(slot);
             return Poll::Ready(None);
         }
-        let old = keep_waker(&mut accept.waker, cx);
+        let old_waker = keep_waker(&mut accept.waker, cx);
         drop(state);
-        drop(old);
+        drop(old_waker);
         Poll::Pending
     }
 
-    /// The listener is gone: what was accepted for it is closed.
-    pub(super) fn abandon_accept(&self, ticket: Ticket) {
+    /// Cancels the accept of a dropped listener, and closes the connections that were not taken.
+    pub(super) fn abandon_accept(&self, op_id: Ticket) {
         let mut state = self.state.borrow_mut();
-        let Work::Accept(accept) = &mut state.slot(ticket).work else {
+        let Work::Accept(accept) = &mut state.slot(op_id).work else {
             unreachable!("the ticket was given for an accept")
         };
         accept.abandoned = true;
         let waker = accept.waker.take();
         let accepted = std::mem::take(&mut accept.accepted);
         let slot = if accept.finished {
-            Some(state.slots.remove(ticket.key as usize))
+            Some(state.slots.remove(op_id.key as usize))
         } else {
-            state.cancel(ticket, 1);
+            state.cancel(op_id, 1);
             None
         };
         drop(state);
         drop((waker, accepted, slot));
     }
 
-    /// Operations that the kernel has not completed.
+    /// Returns the number of operations that the kernel has not completed.
     #[cfg(test)]
     pub(crate) fn in_flight(&self) -> usize {
         self.state.borrow().live().count()
     }
 }
 
-/// Remembers who to wake; gives back who was remembered before, to be dropped without a borrow.
-fn keep_waker(place: &mut Option<Waker>, cx: &mut Context<'_>) -> Option<Waker> {
-    match place {
+/// Stores the task's waker in `slot`. Returns the waker that it replaces, which the caller must
+/// drop outside the borrow.
+fn keep_waker/*>register_waker*/(slot: &mut Option<Waker>, cx: &mut Context<'_>) -> Option<Waker> {
+    match slot {
         Some(waker) if waker.will_wake(cx.waker()) => None,
-        _ => place.replace(cx.waker().clone()),
+        _ => slot.replace(cx.waker().clone()),
     }
 }
 
-enum Fate {
+/// The stage of an [`Op`] future.
+enum Fate/*>OpState*/ {
+    /// The operation has a slot in the driver.
     Submitted(Ticket),
+    /// The driver was full or closed. The future returns the memory with ENOBUFS.
     Refused(Keep),
-    Over,
+    /// The future has returned its result.
+    Over/*>Finished*/,
 }
 
-/// An operation in flight. Dropping it abandons the result, never the memory.
-pub(super) struct Op {
+/// The future of an io_uring operation. Dropping it cancels the operation, whose memory stays
+/// allocated until the kernel is done.
+pub(super) struct Op/*>RingOp*/ {
     driver: Rc<Driver>,
-    fate: Fate,
+    fate/*>state*/: Fate,
 }
 
 impl Future for Op {
@@ -330,27 +349,27 @@ impl Future for Op {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Done> {
         match std::mem::replace(&mut self.fate, Fate::Over) {
-            Fate::Submitted(ticket) => {
-                let done = self.driver.poll_op(ticket, cx);
-                if done.is_pending() {
-                    self.fate = Fate::Submitted(ticket);
+            Fate::Submitted(op_id) => {
+                let completion = self.driver.poll_op(op_id, cx);
+                if completion.is_pending() {
+                    self.fate = Fate::Submitted(op_id);
                 }
-                done
+                completion
             }
-            Fate::Refused(keep) => Poll::Ready(Done {
+            Fate::Refused(memory) => Poll::Ready(Done {
                 results: [-libc::ENOBUFS; 2],
                 flags: 0,
-                keep,
+                keep: memory,
             }),
-            Fate::Over => panic!("polled after it was over"),
+            Fate::Over => panic!("an operation was polled after it had finished"),
         }
     }
 }
 
 impl Drop for Op {
     fn drop(&mut self) {
-        if let Fate::Submitted(ticket) = self.fate {
-            self.driver.abandon(ticket);
+        if let Fate::Submitted(op_id) = self.fate {
+            self.driver.abandon(op_id);
         }
     }
 }

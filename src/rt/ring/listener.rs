@@ -1,4 +1,4 @@
-//! Listening sockets: a multishot accept that is armed when somebody asks.
+//! Listening sockets on the ring, with a multishot accept that is armed on demand.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -18,44 +18,48 @@ use crate::sys;
 /// A listening socket on a ring. One accept at a time.
 pub(crate) struct RingListener(Rc<Listening>);
 
-struct Listening {
+/// The state that a [`RingListener`] shares with its accept futures.
+struct Listening/*>ListenerState*/ {
     core: Rc<Core<Driver>>,
     fd: Rc<OwnedFd>,
-    local: SocketAddr,
+    local/*>local_addr*/: SocketAddr,
     /// The multishot accept in flight. It outlives the futures that wait for it, so that a
     /// dropped accept loses no connection.
-    armed: Cell<Option<Ticket>>,
+    armed/*>accept_op*/: Cell<Option<Ticket>>,
 }
 
 impl RingListener {
+    /// Listens on `address` with SO_REUSEPORT.
     pub(super) fn bind(core: Rc<Core<Driver>>, address: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::from(sys::listen(address)?);
-        let local = listener.local_addr()?;
+        let local_addr = listener.local_addr()?;
         Ok(Self(Rc::new(Listening {
             core,
             fd: Rc::new(OwnedFd::from(listener)),
-            local,
+            local: local_addr,
             armed: Cell::new(None),
         })))
     }
 }
 
 impl Listening {
+    /// Polls for the next connection, and arms a multishot accept if none is in flight.
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<OwnedFd>> {
         let driver = self.core.reactor();
         loop {
-            let ticket = match self.armed.get() {
-                Some(ticket) => ticket,
+            let op_id = match self.armed.get() {
+                Some(op_id) => op_id,
                 None => match driver.arm_accept(&self.fd) {
-                    Some(ticket) => ticket,
+                    Some(op_id) => op_id,
                     None => return Poll::Ready(Err(io::ErrorKind::ResourceBusy.into())),
                 },
             };
-            self.armed.set(Some(ticket));
-            match driver.poll_accept(ticket, cx) {
+            self.armed.set(Some(op_id));
+            match driver.poll_accept(op_id, cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Some(connection)) => return Poll::Ready(connection),
-                // Ended by an error that was handed out, or by our own cancellation.
+                // The accept has ended with an error that was already returned, or because we
+                // cancelled it.
                 Poll::Ready(None) => self.armed.set(None),
             }
         }
@@ -64,8 +68,8 @@ impl Listening {
 
 impl Drop for Listening {
     fn drop(&mut self) {
-        if let Some(ticket) = self.armed.get() {
-            self.core.reactor().abandon_accept(ticket);
+        if let Some(op_id) = self.armed.get() {
+            self.core.reactor().abandon_accept(op_id);
         }
     }
 }
@@ -83,7 +87,7 @@ impl ListenerBackend for RingListener {
             loop {
                 let fd = poll_fn(|cx| listening.poll_accept(cx)).await?;
                 let connection = TcpStream::from(fd);
-                // A peer that has gone already is no reason to bother the caller.
+                // Skip a connection that the peer has already closed.
                 let Ok(peer) = connection.peer_addr() else {
                     continue;
                 };

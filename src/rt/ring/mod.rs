@@ -1,11 +1,12 @@
 //! The ring runtime: our own executor on io_uring.
 //!
-//! Each core has a ring with a slab of operations (`driver`). A turn submits what its tasks asked
-//! for and reaps what completed; an idle core parks in the same system call that submits.
+//! Each core has a ring with a slab of operations (`driver`). A turn submits the operations that
+//! its tasks have started, and reaps the completed ones. An idle core parks in the same system call
+//! that submits.
 //!
-//! Memory: whatever the kernel may touch lives in the slab until the last completion of its
-//! operation, whatever became of the future. Dropping a future marks the slot and asks the kernel
-//! to cancel.
+//! All memory that the kernel may access stays in the slab until the last completion of its
+//! operation, even if the future is dropped. Dropping a future marks its slot, and requests the
+//! kernel to cancel the operation.
 
 #[cfg(test)]
 mod conformance_test;

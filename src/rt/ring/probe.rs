@@ -1,4 +1,4 @@
-//! Which way of making a write durable is faster on a disk.
+//! Measures which commit mode is faster on a disk.
 
 use std::io;
 use std::path::Path;
@@ -11,43 +11,45 @@ use super::runtime::{RingFile, RingRuntime, start};
 use crate::backend::{FileBackend, RuntimeBackend};
 use crate::{AlignedBuf, CommitMode, CorePlan, OpenMode, Options};
 
-/// How long it measures, without the making of its file.
-const MEASURE: Duration = Duration::from_millis(20);
-const FILE_BYTES: usize = 256 * 1024;
-const NAME: &str = ".commit-probe";
+/// How long the probe measures, not counting the creation of its file.
+const MEASURE/*>PROBE_DURATION*/: Duration = Duration::from_millis(20);
+const FILE_BYTES/*>PROBE_FILE_BYTES*/: usize = 256 * 1024;
+const NAME/*>PROBE_FILE_NAME*/: &str = ".commit-probe";
 
-/// Measures both ways of committing on a prewritten file in `dir`, for at most 20 ms, and names
-/// the faster. A tie goes to the linked flush. The file is removed again.
+/// Measures both commit modes for about 20 ms on a prewritten file in `dir`, and returns the
+/// faster. The linked flush wins a tie. The file is removed afterwards.
 ///
-/// Blocks the calling thread: for the boot and the command line, before the cores are started.
+/// This blocks the calling thread. It is meant for startup and the command line, before the cores
+/// run.
 ///
 /// # Errors
-/// No ring could be made, or no file in `dir` written.
-pub fn probe_commit(dir: &Path) -> io::Result<CommitMode> {
-    let verdict = Arc::new(Mutex::new(Err(io::ErrorKind::Interrupted.into())));
+/// If no ring can be created, or no file can be written in `dir`.
+pub fn probe_commit/*>probe_commit_mode*/(dir: &Path) -> io::Result<CommitMode> {
+    let result = Arc::new(Mutex::new(Err(io::ErrorKind::Interrupted.into())));
     let plan = CorePlan {
         core: CoreId(0),
         cpu: None,
     };
     let path = dir.join(NAME);
-    let place = Arc::clone(&verdict);
+    let result_slot = Arc::clone(&result);
     let cores = start(vec![plan], Options::default(), move |rt| {
         let path = path.clone();
-        let place = Arc::clone(&place);
+        let result_slot = Arc::clone(&result_slot);
         async move {
             let measured = measure(&rt, &path).await;
-            // Nothing is left behind, whatever happened; a file that was never made is no news.
+            // Remove the file in any case. This fails harmlessly if it was never created.
             let _ = rt.remove_file(&path).await;
-            *place.lock().unwrap_or_else(PoisonError::into_inner) = measured;
+            *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = measured;
         }
     })?;
     cores.join();
-    let mut verdict = verdict.lock().unwrap_or_else(PoisonError::into_inner);
-    std::mem::replace(&mut verdict, Err(io::ErrorKind::Interrupted.into()))
+    let mut result = result.lock().unwrap_or_else(PoisonError::into_inner);
+    std::mem::replace(&mut result, Err(io::ErrorKind::Interrupted.into()))
 }
 
-async fn measure(rt: &RingRuntime, path: &Path) -> io::Result<CommitMode> {
-    // One may be left from a crash.
+/// Creates the file at `path`, and returns the commit mode with the lower median latency on it.
+async fn measure/*>measure_commit_modes*/(rt: &RingRuntime, path: &Path) -> io::Result<CommitMode> {
+    // A crash may have left the probe file behind.
     let _ = rt.remove_file(path).await;
     let file = rt.open(path, OpenMode::CreateNew).await?;
     let mut zeros = AlignedBuf::with_capacity(FILE_BYTES);
@@ -58,23 +60,24 @@ async fn measure(rt: &RingRuntime, path: &Path) -> io::Result<CommitMode> {
     buf.set_len(file.alignment() as usize);
     let mut linked = Vec::new();
     let mut dsync = Vec::new();
-    let begin = rt.now();
+    let started_at = rt.now();
     let mut position = 0;
-    // Interleaved, so that what else the machine does hits both. Each is measured at least once.
-    while linked.is_empty() || rt.now().since(begin) < MEASURE {
-        for (mode, times) in [
+    // Alternate the modes, so that other load on the machine affects both. Each is measured at
+    // least once.
+    while linked.is_empty() || rt.now().since(started_at) < MEASURE {
+        for (mode, latencies) in [
             (CommitMode::LinkedFlush, &mut linked),
             (CommitMode::Dsync, &mut dsync),
         ] {
-            let took;
-            (took, buf) = one(rt, &file, mode, buf, position).await?;
-            times.push(took);
+            let latency;
+            (latency, buf) = one(rt, &file, mode, buf, position).await?;
+            latencies.push(latency);
         }
         position = (position + buf.len() as u64) % FILE_BYTES as u64;
     }
     let linked = median(linked);
     let dsync = median(dsync);
-    tracing::debug!(?linked, ?dsync, "measured the ways to commit");
+    tracing::debug!(?linked, ?dsync, "measured the commit modes");
     Ok(if dsync < linked {
         CommitMode::Dsync
     } else {
@@ -82,22 +85,23 @@ async fn measure(rt: &RingRuntime, path: &Path) -> io::Result<CommitMode> {
     })
 }
 
-async fn one(
+/// Commits `buf` once in `mode`, and returns the latency together with the buffer.
+async fn one/*>time_commit*/(
     rt: &RingRuntime,
     file: &RingFile,
     mode: CommitMode,
     buf: AlignedBuf,
     position: u64,
 ) -> io::Result<(Duration, AlignedBuf)> {
-    let begin = rt.now();
+    let started_at = rt.now();
     let (result, buf) = file.commit_as(mode, buf, position).await;
     result?;
-    Ok((rt.now().since(begin), buf))
+    Ok((rt.now().since(started_at), buf))
 }
 
-fn median(mut times: Vec<Duration>) -> Duration {
-    times.sort_unstable();
-    times[times.len() / 2]
+fn median(mut latencies: Vec<Duration>) -> Duration {
+    latencies.sort_unstable();
+    latencies[latencies.len() / 2]
 }
 
 #[cfg(test)]

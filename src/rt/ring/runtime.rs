@@ -1,4 +1,4 @@
-//! The executor on a ring: the [`Reactor`] that the driver is.
+//! The executor on io_uring: implements [`Reactor`] for the driver.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread::LocalKey;
 use std::time::Duration;
 
-use super::driver::{Bell, Driver};
+use super::driver::{Unparker, Driver};
 use super::listener::RingListener;
 use super::ops::{self, Durable};
 use super::socket::RingStream;
@@ -27,7 +27,7 @@ pub(crate) type RingFile = DirectFile<Driver>;
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
-/// A thread or a ring could not be made; [`probe`](fn@crate::probe) says why in plain words.
+/// If a thread or a ring can't be created. [`probe`](fn@crate::probe) explains the cause.
 pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
 where
     F: Fn(RingRuntime) -> Fut + Send + Sync + 'static,
@@ -41,14 +41,14 @@ thread_local! {
 }
 
 impl Reactor for Driver {
-    type Bell = Bell;
+    type Unparker = Unparker;
     type Descriptor = Rc<OwnedFd>;
     type Listener = RingListener;
     type Stream = RingStream;
 
-    fn open() -> io::Result<(Rc<Self>, Bell)> {
+    fn open() -> io::Result<(Rc<Self>, Unparker)> {
         let driver = Driver::new().map_err(|error| match error.raw_os_error() {
-            // The probe has made one ring, and each core needs its own.
+            // The probe has succeeded with one ring, but each core needs its own.
             Some(libc::ENOMEM) => io::Error::new(
                 error.kind(),
                 "no memory for a ring per core: raise the limit of locked memory (`ulimit -l`), \
@@ -56,8 +56,8 @@ impl Reactor for Driver {
             ),
             _ => error,
         })?;
-        let bell = driver.bell()?;
-        Ok((driver, bell))
+        let unparker = driver.unparker()?;
+        Ok((driver, unparker))
     }
 
     #[inline]
@@ -65,11 +65,12 @@ impl Reactor for Driver {
         &CURRENT
     }
 
-    /// From another core by a message between the rings, which needs no system call of its own.
+    /// Wakes a core. Another core sends a message between the rings, which needs no extra system
+    /// call. Any other thread signals the eventfd.
     fn wake(remote: &Arc<Remote<Self>>) {
         let sent = executor::with_current(|core: &Core<Self>| core.reactor().send_wake(remote));
         if sent != Some(true) {
-            remote.bell().signal();
+            remote.unparker().signal();
         }
     }
 
@@ -77,8 +78,8 @@ impl Reactor for Driver {
         self.submit_queued();
     }
 
-    fn park(&self, limit: Duration) {
-        self.submit_and_wait(limit);
+    fn park(&self, timeout: Duration) {
+        self.submit_and_wait(timeout);
     }
 
     fn reap(&self) -> usize {
@@ -107,33 +108,33 @@ impl Reactor for Driver {
     fn read(
         file: &RingFile,
         buf: AlignedBuf,
-        at: At,
+        cursor: At,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> {
-        ops::read(file.reactor(), file.descriptor(), buf, at)
+        ops::read(file.reactor(), file.descriptor(), buf, cursor)
     }
 
     async fn write(
         file: &RingFile,
         buf: AlignedBuf,
-        at: At,
-        goal: Goal,
+        cursor: At,
+        durability: Goal,
     ) -> (io::Result<Step>, AlignedBuf) {
         let driver = file.reactor();
         let file = file.descriptor();
-        match goal {
+        match durability {
             Goal::Written => {
-                let (result, buf) = ops::write(driver, file, buf, at, Durable::No).await;
+                let (result, buf) = ops::write(driver, file, buf, cursor, Durable::No).await;
                 (result.map(Step::Written), buf)
             }
             Goal::Durable(CommitMode::Dsync) => {
-                let (result, buf) = ops::write(driver, file, buf, at, Durable::Yes).await;
+                let (result, buf) = ops::write(driver, file, buf, cursor, Durable::Yes).await;
                 (result.map(Step::Durable), buf)
             }
             Goal::Durable(CommitMode::LinkedFlush) => {
-                let (pair, buf) = ops::write_flush(driver, file, buf, at).await;
-                let step = match (pair.written, pair.flushed) {
+                let (results, buf) = ops::write_flush(driver, file, buf, cursor).await;
+                let progress = match (results.written, results.flushed) {
                     (Err(error), _) => Err(error),
-                    // Covers all that was written before it, the earlier steps included.
+                    // The flush also covers the earlier writes of this buffer.
                     (Ok(count), Ok(_)) => Ok(Step::Durable(count)),
                     // The write was short, which breaks the link: nothing was flushed.
                     (Ok(count), Err(error)) if error.raw_os_error() == Some(libc::ECANCELED) => {
@@ -141,7 +142,7 @@ impl Reactor for Driver {
                     }
                     (Ok(_), Err(error)) => Err(error),
                 };
-                (step, buf)
+                (progress, buf)
             }
         }
     }
@@ -149,8 +150,8 @@ impl Reactor for Driver {
     fn flush(
         driver: &Rc<Self>,
         file: &Rc<OwnedFd>,
-        what: Flush,
+        scope: Flush,
     ) -> impl Future<Output = io::Result<()>> {
-        ops::flush(driver, file, what)
+        ops::flush(driver, file, scope)
     }
 }

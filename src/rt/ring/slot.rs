@@ -1,4 +1,4 @@
-//! What the slab holds for an operation in flight.
+//! The state that the driver's slab holds for each operation in flight.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,102 +15,113 @@ use crate::AlignedBuf;
 use crate::executor::Remote;
 use crate::sys::RawAddress;
 
-/// More accepted connections than this wait for nobody: the multishot accept is cancelled and
-/// armed again when they have been taken, so that the kernel's backlog does the refusing.
-pub(super) const ACCEPTED_MAX: usize = 64;
+/// The number of accepted but untaken connections at which a multishot accept is cancelled. It is
+/// armed again once they are taken. Meanwhile the kernel's backlog limits new connections.
+pub(super) const ACCEPTED_MAX/*>QUEUED_CONNECTIONS_MAX*/: usize = 64;
 
-/// The memory that an operation reads or writes. Moving it never moves what the kernel sees:
-/// every variant keeps its bytes on the heap.
-pub(super) enum Keep {
+/// The memory that an operation reads or writes. Moving this value doesn't invalidate the kernel's
+/// pointers, because every variant has its bytes on the heap.
+pub(super) enum Keep/*>OpMemory*/ {
+    /// The operation uses no memory, like a flush.
     Nothing,
-    Aligned(AlignedBuf),
-    Chunk(BytesMut),
-    Gather(Box<Gather>),
-    /// Held for the kernel, never read back.
+    Aligned/*>FileBuffer*/(AlignedBuf),
+    Chunk/*>ReceiveBuffer*/(BytesMut),
+    Gather/*>Send*/(Box<Gather>),
+    /// The address of a connect. Only the kernel reads it.
     Address(#[expect(dead_code)] Box<RawAddress>),
 }
 
-/// One operation, or one pair of linked ones.
-pub(super) struct Slot {
-    /// Told apart from earlier users of the same key, so that a late cancellation hits nobody.
+/// The slab entry of one operation in flight, or of a pair of linked operations.
+pub(super) struct Slot/*>OpSlot*/ {
+    /// A number that distinguishes this operation from earlier ones with the same key, so that a
+    /// late cancellation can't hit it.
     pub(super) generation: u32,
-    pub(super) work: Work,
-    /// Open until the last completion, so that its number cannot come to mean another file.
-    /// Held, never read.
+    pub(super) work/*>kind*/: Work,
+    /// The operation's descriptor. It stays open until the last completion, so that its number
+    /// can't be reused for another file.
     pub(super) _descriptor: Option<Rc<OwnedFd>>,
 }
 
-pub(super) enum Work {
-    Single(Single),
+/// The kind of an operation in flight, with its specific state.
+pub(super) enum Work/*>OpKind*/ {
+    Single/*>OneShot*/(Single),
     Accept(Accept),
-    /// The standing read of the event counter.
-    Event(Box<[u8; 8]>),
-    /// A wake-up on its way to another core, which is alive at least as long.
+    /// The permanent read of the core's eventfd, with the buffer for its counter.
+    Event/*>EventfdRead*/(Box<[u8; 8]>),
+    /// A wake-up message to another core, whose queue and ring descriptor this keeps alive.
     Wake(Arc<Remote<Driver>>),
 }
 
-/// An operation that completes once, or twice if it is a pair.
-pub(super) struct Single {
+/// The state of an operation that completes once, or twice if it is a linked pair.
+pub(super) struct Single/*>OneShotOp*/ {
     pub(super) waker: Option<Waker>,
-    /// One, or two for a pair.
-    pub(super) halves: u8,
-    /// Completions still to come.
-    pub(super) awaited: u8,
+    /// The number of submission entries: one, or two for a linked pair.
+    pub(super) halves/*>entry_count*/: u8,
+    /// The number of completions that have not arrived yet.
+    pub(super) awaited/*>pending_completions*/: u8,
+    /// The kernel's result for each entry.
     pub(super) results: [i32; 2],
-    /// Flags of the last completion.
+    /// The flags of the last completion.
     pub(super) flags: u32,
-    /// The future is gone: nobody wants the result.
-    pub(super) abandoned: bool,
-    pub(super) keep: Keep,
+    /// Whether the future was dropped, so that the last completion frees the slot.
+    pub(super) abandoned/*>is_abandoned*/: bool,
+    pub(super) keep/*>memory*/: Keep,
 }
 
-/// A multishot accept.
-pub(super) struct Accept {
+/// The state of an accept that completes once per connection.
+pub(super) struct Accept/*>MultishotAccept*/ {
     pub(super) waker: Option<Waker>,
-    /// Connections that nobody has taken yet; what a cancellation lets through comes on top.
+    /// The connections and errors that the listener has not taken yet. They may exceed
+    /// [`ACCEPTED_MAX`] until the cancellation takes effect.
     pub(super) accepted: VecDeque<io::Result<OwnedFd>>,
-    /// The kernel will say no more for this slot.
-    pub(super) finished: bool,
-    pub(super) cancelled: bool,
-    /// The listener is gone.
-    pub(super) abandoned: bool,
+    /// Whether the kernel has sent the last completion of this accept.
+    pub(super) finished/*>is_finished*/: bool,
+    /// Whether a cancellation was requested because too many connections are queued.
+    pub(super) cancelled/*>is_cancelled*/: bool,
+    /// Whether the listener was dropped.
+    pub(super) abandoned/*>is_abandoned*/: bool,
 }
 
-/// What an operation ended with.
-pub(super) struct Done {
-    /// The kernel's results: at least 0, or a negative error number. The second belongs to a
-    /// pair's second half.
+/// The results of a completed operation, and its memory.
+pub(super) struct Done/*>OpCompletion*/ {
+    /// The kernel's results: a count, or a negated error number. The second is only set for a
+    /// linked pair.
     pub(super) results: [i32; 2],
+    /// The flags of the last completion.
     pub(super) flags: u32,
-    pub(super) keep: Keep,
+    pub(super) keep/*>memory*/: Keep,
 }
 
-/// Names a slot for as long as it is the same operation.
+/// The identity of an operation in flight: its key in the slab, and the generation of that slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Ticket {
+pub(super) struct Ticket/*>OpId*/ {
     pub(super) key: u32,
     pub(super) generation: u32,
 }
 
-/// The completion of a request whose result nobody needs.
-pub(super) const IGNORED: u64 = u64::MAX;
-/// A message from another core's ring: it has put a task into our queue.
-pub(super) const WOKEN: u64 = u64::MAX - 1;
-const SECOND_HALF: u64 = 1 << 31;
+/// The `user_data` of a request whose completion is ignored, such as a cancellation.
+pub(super) const IGNORED/*>IGNORED_USER_DATA*/: u64 = u64::MAX;
+/// The `user_data` of a message from another core's ring, sent after it has queued a task for this
+/// core.
+pub(super) const WOKEN/*>WAKE_USER_DATA*/: u64 = u64::MAX - 1;
+/// The bit of `user_data` that marks the second entry of a linked pair.
+const SECOND_HALF/*>SECOND_ENTRY_BIT*/: u64 = 1 << 31;
 
 impl Ticket {
-    /// What travels through the kernel: generation, half, key.
-    pub(super) fn user_data(self, half: usize) -> u64 {
-        let half = if half == 0 { 0 } else { SECOND_HALF };
-        u64::from(self.generation) << 32 | half | u64::from(self.key)
+    /// Encodes the `user_data` for entry 0 or 1 of this operation: the generation in the upper 32
+    /// bits, then one bit for the entry, and then the key.
+    pub(super) fn user_data(self, entry_index: usize) -> u64 {
+        let entry_bit = if entry_index == 0 { 0 } else { SECOND_HALF };
+        u64::from(self.generation) << 32 | entry_bit | u64::from(self.key)
     }
 
+    /// Decodes a completion's `user_data` into the operation's id and the index of its entry.
     pub(super) fn from_user_data(data: u64) -> (Self, usize) {
-        let ticket = Self {
+        let op_id = Self {
             key: (data & (SECOND_HALF - 1)) as u32,
             generation: (data >> 32) as u32,
         };
-        (ticket, usize::from(data & SECOND_HALF != 0))
+        (op_id, usize::from(data & SECOND_HALF != 0))
     }
 }
 
@@ -120,15 +131,15 @@ mod tests {
 
     #[test]
     fn user_data_keeps_everything() {
-        let ticket = Ticket {
+        let op_id = Ticket {
             key: 0x000f_ffff,
             generation: u32::MAX,
         };
-        for half in 0..2 {
-            let data = ticket.user_data(half);
+        for entry_index in 0..2 {
+            let data = op_id.user_data(entry_index);
             assert!(data < WOKEN);
-            let (back, at) = Ticket::from_user_data(data);
-            assert!(back == ticket && at == half);
+            let (decoded_id, decoded_index) = Ticket::from_user_data(data);
+            assert!(decoded_id == op_id && decoded_index == entry_index);
         }
     }
 }

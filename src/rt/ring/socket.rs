@@ -1,4 +1,4 @@
-//! Connected sockets.
+//! Connected sockets on the ring.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -18,15 +18,16 @@ use crate::{Stream, sys};
 #[derive(Clone)]
 pub(crate) struct RingStream(Rc<Socket>);
 
-struct Socket {
+/// The socket that all clones of a [`RingStream`] share.
+struct Socket/*>RingConnection*/ {
     core: Rc<Core<Driver>>,
     fd: Rc<OwnedFd>,
     peer: SocketAddr,
-    expect: Cell<Expect>,
+    expect/*>receive_hint*/: Cell<Expect>,
 }
 
 impl RingStream {
-    /// A socket that is connected to `peer`.
+    /// Wraps a socket that is connected to `peer`, and sets TCP_NODELAY.
     pub(super) fn new(
         core: Rc<Core<Driver>>,
         fd: Rc<OwnedFd>,
@@ -41,6 +42,7 @@ impl RingStream {
         })))
     }
 
+    /// Opens a TCP connection to `address`.
     #[expect(
         clippy::manual_async_fn,
         reason = "an async fn would hold its arguments twice"
@@ -65,10 +67,10 @@ impl Stream for RingStream {
     fn recv(&self, buf: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
         let socket = Rc::clone(&self.0);
         async move {
-            let expect = socket.expect.get();
-            let (result, buf, expect) =
-                ops::receive(socket.core.reactor(), &socket.fd, buf, expect).await;
-            socket.expect.set(expect);
+            let hint = socket.expect.get();
+            let (result, buf, hint) =
+                ops::receive(socket.core.reactor(), &socket.fd, buf, hint).await;
+            socket.expect.set(hint);
             (result, buf)
         }
     }
