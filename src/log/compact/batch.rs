@@ -21,11 +21,11 @@ use crate::{AbortedRange, LastOf, Log};
 /// The most that compaction decompresses of one batch. A larger batch is kept unchanged. A
 /// compacted topic doesn't accept such batches.
 const SECTION_BYTES_MAX/*>DECOMPRESSED_BYTES_MAX*/: usize = 64 << 20;
-/// The longest key that is hashed on the core. Longer keys go to the compute thread.
+/// The longest key that is hashed on the core. Longer keys go to the blocking thread.
 const KEY_BYTES_HERE/*>INLINE_KEY_BYTES_MAX*/: usize = 64 << 10;
 
 /// Returns how many decompressed bytes `codec` may process on the core, which takes about one time
-/// slice. Larger batches go to the compute thread.
+/// slice. Larger batches go to the blocking thread.
 fn bytes_here/*>inline_codec_bytes_max*/(codec: Codec) -> usize {
     match codec {
         Codec::None => 256 << 10,

@@ -1,7 +1,7 @@
 //! Log compaction: keeps only the last record of each key in a group's sealed segments.
 //!
 //! A core runs one pass at a time, as an ordinary task. The pass works in time slices of a fraction
-//! of a millisecond, bypasses the block cache, and offloads longer work to the compute thread. It
+//! of a millisecond, bypasses the block cache, and offloads longer work to the blocking thread. It
 //! never touches the newest segment, entries that consensus may still request, or records beyond
 //! the last stable offset. See *Compaction* in `docs/internals/formats.md`.
 //!

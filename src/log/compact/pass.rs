@@ -77,7 +77,7 @@ impl<'a> CompactionPass<'a> {
             ..
         } = self.worker;
         log.with(|core| core.stats.compaction.removed_records += filter.removed_records);
-        // Freeing the table takes long, so the compute thread does it. If that thread refuses the
+        // Freeing the table takes long, so the blocking thread does it. If that thread refuses the
         // job, the table is freed all the same.
         drop(time_slice.away(log.rt.compute(move || drop(filter))).await);
         outcome

@@ -121,7 +121,8 @@ impl<'a> FileCheck<'a> {
             let is_short = length.copied().unwrap_or(0) < file_bytes;
             if is_short || !lengths.contains_key(&dir.map(base_offset)) {
                 has_all = false;
-                // Otherwise the repair would read the file that is still open, and find nothing wrong.
+                // Otherwise the repair would read the file that is still open, and find nothing
+                // wrong.
                 self.log.with(|core| core.cache.forget(segment.id(group)));
                 // The map of the newest segment is in memory, and the next cycle writes it again.
                 if is_short || self.reader().segment_map(base_offset).await.is_err() {

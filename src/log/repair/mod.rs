@@ -1,7 +1,8 @@
-//! Finds corruption, and repairs a log from other replicas: by blocks, by segments, or from a snapshot.
+//! Finds corruption, and repairs a log from other replicas: by blocks, by segments, or from a
+//! snapshot.
 //!
-//! A log that is replaced is set aside, unless all of its records lie below the new start. The broker decides what to
-//! repair and from where.
+//! A log that is replaced is set aside, unless all of its records lie below the new start. The
+//! broker decides what to repair and from where.
 //!
 //! | type | job |
 //! |---|---|

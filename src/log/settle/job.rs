@@ -1,6 +1,7 @@
 //! Moves the committed entries of one group from the journal's memory into its segments.
 //!
-//! At most one job works on a group. Any other task that needs the group takes it with [`Log::hold`].
+//! At most one job works on a group. Any other task that needs the group takes it with
+//! [`Log::hold`].
 
 use std::io;
 use std::path::Path;

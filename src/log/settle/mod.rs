@@ -1,7 +1,7 @@
 //! Moves committed entries from the journal into segments, and deletes what is no longer needed.
 //!
-//! Owns the tasks that write segments, roll them, release journal files and apply retention. It never settles an entry
-//! that is not committed, and never moves a log start by itself.
+//! Owns the tasks that write segments, roll them, release journal files and apply retention. It
+//! never settles an entry that is not committed, and never moves a log start by itself.
 
 mod cycle;
 pub(crate) mod deletion;
