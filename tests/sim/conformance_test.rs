@@ -48,7 +48,7 @@ impl Harness for Simulated {
         sim.shut_down();
     }
 
-    fn folder(&self) -> PathBuf {
+    fn dir(&self) -> PathBuf {
         PathBuf::from("/data/files")
     }
 

@@ -9,7 +9,7 @@ const EXEMPT: &[(&str, &str, &str)] = &[
     ),
     (
         "no sleeping threads",
-        "src/rt/cold.rs",
+        "src/rt/blocking_fs.rs",
         "the thread for blocking calls waits for a file that a killed process still writes",
     ),
     (
