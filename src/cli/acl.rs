@@ -1,4 +1,4 @@
-//! `corelog acl`.
+//! `corelog acl`: creates, lists and revokes ACLs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,39 +16,43 @@ use super::common::{
 };
 use super::terminal::visible;
 
-/// Say who may do what. Once clients log in, only what an ACL allows is possible.
+/// Manage ACLs. Once clients authenticate, they can only do what an ACL allows.
 #[derive(Args)]
-pub(crate) struct Acls {
+pub(crate) struct Acls/*>AclArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog acl`.
 #[derive(Subcommand)]
-enum Command {
-    /// Allow a user something, such as: corelog acl allow billing --read 'orders-*' --group billing
+enum Command/*>AclCommand*/ {
+    /// Grant permissions to a user, such as: corelog acl allow billing --read 'orders-*' --group
+    /// billing
     #[command(alias = "grant")]
     Allow(Change),
-    /// Deny a user something. A denial wins over every ACL that allows.
+    /// Deny permissions to a user. A deny ACL takes precedence over every allow ACL.
     Deny(Change),
     /// List ACLs.
     #[command(visible_alias = "ls")]
     List(List),
-    /// Take back what 'acl allow' did with the same flags.
+    /// Delete the ACLs that 'acl allow' created with the same flags.
     #[command(aliases = ["delete", "rm"])]
     Revoke(Revoke),
-    /// Say whether a node's own settings can turn ACLs off.
+    /// Choose whether a node's own settings can turn ACLs off.
     Enforcement(Enforcement),
 }
 
+/// The arguments that `acl allow`, `acl deny` and `acl revoke` share.
 #[derive(Args)]
-struct Change {
+struct Change/*>AclChangeArgs*/ {
     /// A user, the principal of a certificate or a token, ANONYMOUS, or '*' for all.
-    #[arg(value_name = "USER", value_parser = principal)]
+    #[arg(value_name = "USER", value_parser = parse_principal)]
     principal: String,
     #[command(flatten)]
     scope: Scope,
-    /// Only for clients at this IP address, or in this range, such as 10.0.0.0/8. Without it: for all.
-    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = host)]
+    /// Apply only to clients at this IP address, or in this range, such as 10.0.0.0/8. Default: all
+    /// addresses.
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = parse_host)]
     host: Vec<String>,
     /// Only show what would change.
     #[arg(long, alias = "dry-run")]
@@ -57,22 +61,24 @@ struct Change {
     common: Common,
 }
 
+/// The arguments of `corelog acl revoke`.
 #[derive(Args)]
-struct Revoke {
+struct Revoke/*>RevokeAclsArgs*/ {
     #[command(flatten)]
     change: Change,
-    /// All that the user is allowed, whatever it is.
+    /// Revoke all of the user's allow ACLs, or with --deny all of its deny ACLs.
     #[arg(long)]
     all: bool,
-    /// Take back what 'acl deny' did instead.
+    /// Revoke deny ACLs instead of allow ACLs.
     #[arg(long)]
     deny: bool,
 }
 
+/// The arguments of `corelog acl list`.
 #[derive(Args)]
-struct List {
+struct List/*>ListAclsArgs*/ {
     /// Only the ACLs that apply to this user.
-    #[arg(value_name = "USER", value_parser = principal)]
+    #[arg(value_name = "USER", value_parser = parse_principal)]
     principal: Option<String>,
     /// Only the ACLs that apply to this topic.
     #[arg(long, value_name = "TOPIC")]
@@ -84,23 +90,26 @@ struct List {
     common: Common,
 }
 
-fn principal(text: &str) -> Result<String, String> {
-    Ok(Principal::user(&super::user::name(text)?)
+/// Parses a user name, with or without `User:`, into the principal `User:NAME`.
+fn parse_principal(text: &str) -> Result<String, String> {
+    Ok(Principal::user(&super::user::parse_user_name(text)?)
         .as_str()
         .to_owned())
 }
 
-/// Brokers compare addresses, so an ACL with a host's name would never match.
-fn host(text: &str) -> Result<String, String> {
+/// Accepts `*`, an IP address or a CIDR range as the host of an ACL. Brokers compare addresses, so
+/// an ACL with a host's name would never match.
+fn parse_host(text: &str) -> Result<String, String> {
     let address = text.split_once('/').map_or(text, |(address, _)| address);
     if text == "*" || address.parse::<IpAddr>().is_ok() {
         Ok(text.to_owned())
     } else {
-        Err("give an IP address, or a range such as 10.0.0.0/8; names don't work".to_owned())
+        Err("give an IP address, or a range such as 10.0.0.0/8; host names are not supported".to_owned())
     }
 }
 
 impl Acls {
+    /// Runs the selected `acl` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
             Command::Allow(change) => run(change.add(AclPermission::Allow)),
@@ -112,7 +121,9 @@ impl Acls {
     }
 }
 
-async fn existing(client: &Client) -> Result<Vec<Acl>, Failure> {
+/// Fetches all ACLs of the cluster. If it has no authorizer, the error's hint explains how to
+/// enable one.
+async fn existing/*>fetch_acls*/(client: &Client) -> Result<Vec<Acl>, Failure> {
     client.acls().await.map_err(|error| if has_code(&error, &["SECURITY_DISABLED"]) {
 Failure {
             hint: Some(
@@ -128,45 +139,46 @@ error.into()
 }
 
 impl Change {
-    async fn add(self, permission: AclPermission) -> Result<(), Failure> {
-        let mut wanted = Vec::new();
+    /// Creates the requested ACLs that don't exist yet, and prints the results.
+    async fn add/*>create_acls*/(self, permission: AclPermission) -> Result<(), Failure> {
+        let mut requested = Vec::new();
         for acl in self.scope.acls(&self.principal, permission)? {
             let hosts = self.host.iter().map(|host| Acl {
                 host: host.clone(),
                 ..acl.clone()
             });
-            wanted.extend(hosts);
-            wanted.extend(self.host.is_empty().then_some(acl));
+            requested.extend(hosts);
+            requested.extend(self.host.is_empty().then_some(acl));
         }
-        wanted.dedup();
+        requested.dedup();
         let client = self.common.client().await?;
-        let before = existing(&client).await?;
-        let (kept, new): (Vec<Acl>, Vec<Acl>) =
-            wanted.into_iter().partition(|acl| before.contains(acl));
-        // Before the change, which may take this command's own permission away.
-        let notes = self.notes(&client, permission, &before).await;
-        let results = if self.dry || new.is_empty() {
-            new.iter().map(|_| Ok(())).collect()
+        let existing_acls = existing(&client).await?;
+        let (unchanged, new_acls): (Vec<Acl>, Vec<Acl>) =
+            requested.into_iter().partition(|acl| existing_acls.contains(acl));
+        // Collect the notes first: the change may take away this command's own permissions.
+        let notes = self.notes(&client, permission, &existing_acls).await;
+        let results = if self.dry || new_acls.is_empty() {
+            new_acls.iter().map(|_| Ok(())).collect()
         } else {
-            client.create_acls(&new).await?
+            client.create_acls(&new_acls).await?
         };
         let verb = if self.dry { "Would add" } else { "Added" };
-        self.tell(verb, new.into_iter().zip(results), &kept)?;
+        self.tell(verb, new_acls.into_iter().zip(results), &unchanged)?;
         notes.iter().for_each(|note| say(note));
         Ok(())
     }
 
-    /// What the person has probably overlooked.
-    async fn notes(
+    /// Returns notes about likely mistakes: an unknown user, or read access without a group.
+    async fn notes/*>usage_notes*/(
         &self,
         client: &Client,
         permission: AclPermission,
-        before: &[Acl],
+        existing_acls: &[Acl],
     ) -> Vec<String> {
         let mut notes = Vec::new();
         let name = self.principal.trim_start_matches("User:");
-        let is_one = name != "*" && name != Principal::anonymous().name();
-        if is_one && matches!(client.user(name).await, Ok(None)) {
+        let is_named_user = name != "*" && name != Principal::anonymous().name();
+        if is_named_user && matches!(client.user(name).await, Ok(None)) {
             notes.push(format!(
                 "There is no user '{name}' with a password. That is fine if it logs in with a certificate or a token."
             ));
@@ -175,19 +187,19 @@ impl Change {
             |acl: &Acl| applies_to(acl, &self.principal) && acl.resource == AclResource::Group;
         if permission == AclPermission::Allow
             && self.scope.reads_without_group()
-            && !before.iter().any(has_group)
+            && !existing_acls.iter().any(has_group)
         {
             notes.push("A consumer in a group also needs --group GROUP.".to_owned());
         }
         notes
     }
 
-    /// Prints what has changed and what was so already, and fails for the rest.
-    fn tell(
+    /// Prints the changed and the unchanged ACLs. Fails if any change has failed.
+    fn tell/*>print_results*/(
         &self,
         verb: &str,
         results: impl Iterator<Item = (Acl, Result<(), Error>)>,
-        kept: &[Acl],
+        unchanged: &[Acl],
     ) -> Result<(), Failure> {
         let mut changed = Vec::new();
         let mut failed = Vec::new();
@@ -198,12 +210,12 @@ impl Change {
             }
         }
         if self.common.is_json() {
-            let each = |acls: &[Acl]| acls.iter().map(as_json).collect::<Value>();
+            let to_json_array = |acls: &[Acl]| acls.iter().map(as_json).collect::<Value>();
             print_json(
-                &json!({ "changed": each(&changed), "unchanged": each(kept), "dry": self.dry }),
+                &json!({ "changed": to_json_array(&changed), "unchanged": to_json_array(unchanged), "dry": self.dry }),
             )?;
         } else {
-            for (verb, acls) in [(verb, &changed[..]), ("Already there", kept)] {
+            for (verb, acls) in [(verb, &changed[..]), ("Already there", unchanged)] {
                 let lines = acls
                     .iter()
                     .map(|acl| format!("{verb}: {}\n", visible(&sentence(acl))));
@@ -215,6 +227,7 @@ impl Change {
 }
 
 impl Revoke {
+    /// Returns whether allow or deny ACLs are revoked.
     fn permission(&self) -> AclPermission {
         if self.deny {
             AclPermission::Deny
@@ -223,74 +236,76 @@ impl Revoke {
         }
     }
 
-    /// None stands for all.
-    fn named(&self) -> Result<Option<BTreeSet<Acl>>, Failure> {
+    /// Returns the ACLs that the flags name, or `None` for `--all`.
+    fn named/*>requested_acls*/(&self) -> Result<Option<BTreeSet<Acl>>, Failure> {
         let Change {
             scope, principal, ..
         } = &self.change;
         match (self.all, scope.is_empty()) {
             (true, true) => Ok(None),
-            (true, false) => Err(Failure::usage("give either --all, or what to revoke")),
+            (true, false) => Err(Failure::usage("give either --all or flags such as --read, not both")),
             (false, _) => scope.acls(principal, self.permission()).map(Some),
         }
     }
 
+    /// Deletes the matching ACLs. Fails if a requested ACL does not exist.
     async fn run(self) -> Result<(), Failure> {
         let change = &self.change;
         let permission = self.permission();
-        let named = self.named()?;
+        let requested = self.named()?;
         let client = change.common.client().await?;
-        let is_meant = |acl: &Acl| {
-            let from_anywhere = Acl {
+        let is_selected = |acl: &Acl| {
+            // The requested ACLs all have the host `*`; `--host` is compared separately.
+            let for_any_host = Acl {
                 host: "*".to_owned(),
                 ..acl.clone()
             };
             (&acl.principal, acl.permission) == (&change.principal, permission)
                 && (change.host.is_empty() || change.host.contains(&acl.host))
-                && named
+                && requested
                     .as_ref()
-                    .is_none_or(|named| named.contains(&from_anywhere))
+                    .is_none_or(|requested| requested.contains(&for_any_host))
         };
-        let meant: Vec<Acl> = existing(&client)
+        let selected: Vec<Acl> = existing(&client)
             .await?
             .into_iter()
-            .filter(is_meant)
+            .filter(is_selected)
             .collect();
         let hint = Some(format!(
             "'corelog acl list {}' shows its ACLs. Revoke one by the name that it has there, or override it with \
              'corelog acl deny'.",
             visible(change.principal.trim_start_matches("User:"))
         ));
-        if meant.is_empty() {
-            let why = format!("{} has no such ACL", visible(&change.principal));
+        if selected.is_empty() {
+            let message = format!("{} has no such ACL", visible(&change.principal));
             return Err(Failure {
                 hint,
-                ..Failure::refused(why)
+                ..Failure::refused(message)
             });
         }
-        let is_found = |acl: &&Acl| {
-            meant.iter().any(|found| {
+        let exists = |acl: &&Acl| {
+            selected.iter().any(|candidate| {
                 Acl {
                     host: acl.host.clone(),
-                    ..found.clone()
+                    ..candidate.clone()
                 } == **acl
             })
         };
-        let missing = named.iter().flatten().filter(|acl| !is_found(acl));
+        let missing = requested.iter().flatten().filter(|acl| !exists(acl));
         let missing: Vec<String> = missing
             .map(|acl| format!("there is no ACL '{}'", visible(&sentence(acl))))
             .collect();
         let results = if change.dry {
-            meant.iter().map(|_| Ok(())).collect()
+            selected.iter().map(|_| Ok(())).collect()
         } else {
-            client.delete_acls(&meant).await?
+            client.delete_acls(&selected).await?
         };
         let verb = if change.dry {
             "Would revoke"
         } else {
             "Revoked"
         };
-        change.tell(verb, meant.into_iter().zip(results), &[])?;
+        change.tell(verb, selected.into_iter().zip(results), &[])?;
         if missing.is_empty() {
             Ok(())
         } else {
@@ -304,6 +319,7 @@ impl Revoke {
 }
 
 impl List {
+    /// Prints the ACLs that match the filters.
     async fn run(self) -> Result<(), Failure> {
         let mut acls = existing(&self.common.client().await?).await?;
         let names = [
@@ -327,7 +343,7 @@ impl List {
             return print_json(&acls.iter().map(as_json).collect());
         }
         let rows = acls.iter().map(|acl| {
-            let words = [
+            let cells = [
                 &acl.principal,
                 acl.permission.name(),
                 acl.operation.name(),
@@ -335,9 +351,9 @@ impl List {
                 &shown_name(acl),
                 &acl.host,
             ];
-            words.map(str::to_owned).to_vec()
+            cells.map(str::to_owned).to_vec()
         });
-        let head = [
+        let header = [
             "PRINCIPAL",
             "PERMISSION",
             "OPERATION",
@@ -345,38 +361,40 @@ impl List {
             "NAME",
             "HOST",
         ];
-        print(&table(&head, &rows.collect::<Vec<_>>()))
+        print(&table(&header, &rows.collect::<Vec<_>>()))
     }
 }
 
+/// Returns whether the ACL names this principal, or all users.
 fn applies_to(acl: &Acl, principal: &str) -> bool {
     acl.principal == principal || acl.principal == "User:*"
 }
 
-fn shown_name(acl: &Acl) -> String {
+/// Returns the ACL's resource name, followed by `*` if it is a prefix.
+fn shown_name/*>format_resource_name*/(acl: &Acl) -> String {
     match acl.pattern {
         AclPattern::Prefixed => format!("{}*", acl.name),
         _ => acl.name.clone(),
     }
 }
 
-/// Such as `allow User:billing read on topic orders-* from 10.0.0.1`.
-fn sentence(acl: &Acl) -> String {
+/// Formats an ACL as one line, such as `allow User:billing read on topic orders-* from 10.0.0.1`.
+fn sentence/*>format_acl*/(acl: &Acl) -> String {
     let permission = acl.permission.name();
     let operation = acl.operation.name();
     let resource = match acl.resource {
         AclResource::Cluster => "the cluster".to_owned(),
         resource => format!("{} {}", resource.name(), shown_name(acl)),
     };
-    let from = (acl.host != "*").then(|| format!(" from {}", acl.host));
+    let host_suffix = (acl.host != "*").then(|| format!(" from {}", acl.host));
     format!(
         "{permission} {} {operation} on {resource}{}",
         acl.principal,
-        from.unwrap_or_default()
+        host_suffix.unwrap_or_default()
     )
 }
 
-fn as_json(acl: &Acl) -> Value {
+fn as_json/*>acl_to_json*/(acl: &Acl) -> Value {
     json!({
         "principal": acl.principal,
         "permission": acl.permission.name(),

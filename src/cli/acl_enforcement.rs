@@ -1,39 +1,44 @@
-//! `corelog acl enforcement`.
+//! `corelog acl enforcement`: chooses whether the cluster or each node decides that ACLs are
+//! enforced.
 
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::common::{Common, Failure, print, print_json};
 
+/// The arguments of `corelog acl enforcement`.
 #[derive(Args)]
-pub(super) struct Enforcement {
-    /// Who decides whether a node enforces ACLs.
+pub(super) struct Enforcement/*>AclEnforcementArgs*/ {
+    /// Whether the cluster or each node decides that ACLs are enforced.
     #[arg(value_enum)]
     scope: Scope,
     #[command(flatten)]
     common: Common,
 }
 
+/// The place where it is decided whether ACLs are enforced.
 #[derive(Clone, Copy, ValueEnum)]
-enum Scope {
-    /// ACLs hold on all nodes. A cluster gets there by itself once all its nodes enforce them.
+enum Scope/*>EnforcementScope*/ {
+    /// All nodes enforce ACLs. A cluster switches to this automatically once all its nodes enforce
+    /// them.
     Cluster,
-    /// Each node goes by its settings. One node without ACLs then opens the whole cluster.
+    /// Each node follows its own settings. One node without ACLs then exposes the whole cluster.
     PerNode,
 }
 
 impl Enforcement {
+    /// Sets the cluster's enforcement scope, and prints a confirmation.
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let (level, name, told) = match self.scope {
+        let (level, name, message) = match self.scope {
             Scope::Cluster => (
                 1,
                 "cluster",
-                "ACLs hold on all nodes, whatever their settings say\n",
+                "All nodes enforce ACLs, regardless of their settings\n",
             ),
             Scope::PerNode => (
                 0,
                 "per-node",
-                "Each node enforces ACLs only if its own settings say so\n",
+                "Each node enforces ACLs only if its own settings enable them\n",
             ),
         };
         let client = self.common.client().await?;
@@ -41,7 +46,7 @@ impl Enforcement {
         if self.common.is_json() {
             print_json(&json!({ "enforcement": name }))
         } else {
-            print(told)
+            print(message)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The ACLs that the flags of `corelog acl` stand for.
+//! Translates the flags of `corelog acl`, such as `--read` and `--admin`, into ACLs.
 
 use std::collections::BTreeSet;
 
@@ -7,98 +7,109 @@ use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
 
 use super::common::Failure;
 
-const CLUSTER: &str = "kafka-cluster";
+/// The name that Kafka's ACLs use for the cluster resource.
+const CLUSTER/*>CLUSTER_RESOURCE_NAME*/: &str = "kafka-cluster";
 
-/// What is allowed or denied. Each flag may be repeated.
+/// The flags that select the resources and operations to allow or deny. Each may be repeated.
 #[derive(Args, Default, PartialEq)]
-pub(crate) struct Scope {
-    /// Consume these topics. 'orders-*' is all that begin so, and '*' is all. Commas separate several.
-    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = topic)]
+pub(crate) struct Scope/*>AclScopeArgs*/ {
+    /// Consume these topics, separated by commas. 'orders-*' matches a prefix, and '*' matches all
+    /// topics.
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern)]
     read: Vec<Name>,
     /// Produce to these topics.
-    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = topic)]
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern)]
     write: Vec<Name>,
     /// Create, change, trim and delete these topics.
-    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = topic)]
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern)]
     manage: Vec<Name>,
-    /// Be a member of this group, and commit its offsets. It takes '*' as topics do.
-    #[arg(long, value_name = "GROUP", value_parser = name)]
+    /// Join this group, and commit its offsets. '*' works as for topics.
+    #[arg(long, value_name = "GROUP", value_parser = parse_name_pattern)]
     group: Vec<Name>,
-    /// Write transactions under this id. It takes '*' as topics do.
-    #[arg(long, alias = "txn", value_name = "ID", value_parser = name)]
+    /// Run transactions with this transactional id. '*' works as for topics.
+    #[arg(long, alias = "txn", value_name = "ID", value_parser = parse_name_pattern)]
     transactional_id: Vec<Name>,
     /// See the cluster, its health, and all topics, groups and settings, but no records.
     #[arg(long)]
     monitor: bool,
-    /// Do everything, also manage users and ACLs.
+    /// Do everything, including managing users and ACLs.
     #[arg(long)]
     admin: bool,
-    /// Exactly these of Kafka's operations, such as describe or alter-configs, on --topic, --group,
-    /// --transactional-id and --cluster.
-    #[arg(long, value_name = "OPERATION", value_delimiter = ',', value_parser = operation, conflicts_with_all = ["read", "write", "manage", "monitor", "admin"])]
+    /// Individual Kafka operations, such as describe or alter-configs. They apply to --topic,
+    /// --group, --transactional-id and --cluster.
+    #[arg(long, value_name = "OPERATION", value_delimiter = ',', value_parser = parse_operation, conflicts_with_all = ["read", "write", "manage", "monitor", "admin"])]
     operation: Vec<AclOperation>,
     /// With --operation: these topics.
-    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = topic, requires = "operation")]
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern, requires = "operation")]
     topic: Vec<Name>,
     /// With --operation: the cluster.
     #[arg(long, requires = "operation")]
     cluster: bool,
 }
 
+/// A resource name in an ACL, and whether it matches literally or as a prefix.
 #[derive(Clone, PartialEq, Debug)]
-struct Name(AclPattern, String);
+struct Name/*>NamePattern*/(AclPattern, String);
 
-fn name(text: &str) -> Result<Name, String> {
+/// Parses `NAME`, `PREFIX*` or `*`.
+fn parse_name_pattern(text: &str) -> Result<Name, String> {
     match text.strip_suffix('*') {
-        _ if text.is_empty() => Err("a name is not empty: '*' stands for all".to_owned()),
+        _ if text.is_empty() => Err("the name must not be empty: use '*' for all".to_owned()),
         Some("") => Ok(literal("*")),
         Some(prefix) if !prefix.contains('*') => Ok(Name(AclPattern::Prefixed, prefix.to_owned())),
         None if !text.contains('*') => Ok(literal(text)),
-        _ => Err("'*' can only stand at the end, as in 'orders-*'".to_owned()),
+        _ => Err("'*' is only allowed at the end, as in 'orders-*'".to_owned()),
     }
 }
 
-/// An ACL for a name that no topic can have would do nothing, and say nothing.
-fn topic(text: &str) -> Result<Name, String> {
+/// Parses a topic name or pattern. Rejects characters that no topic name can have, because such an
+/// ACL would silently match nothing.
+fn parse_topic_pattern(text: &str) -> Result<Name, String> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*".contains(c);
     if text.trim().chars().all(is_legal) {
-        name(text.trim())
+        parse_name_pattern(text.trim())
     } else {
         Err(
-            "a topic's name has ASCII letters, digits, '.', '_' and '-', and here may end with '*'"
+            "a topic name consists of ASCII letters, digits, '.', '_' and '-'; a pattern ends with '*'"
                 .to_owned(),
         )
     }
 }
 
-fn literal(name: &str) -> Name {
+fn literal/*>literal_pattern*/(name: &str) -> Name {
     Name(AclPattern::Literal, name.to_owned())
 }
 
-/// Also in Kafka's spellings, `DescribeConfigs` and `DESCRIBE_CONFIGS`.
-fn operation(text: &str) -> Result<AclOperation, String> {
-    let bare = |text: &str| text.replace(['-', '_'], "").to_ascii_lowercase();
-    let all = AclOperation::ALL.iter().copied();
-    all.clone()
-        .find(|known| bare(known.name()) == bare(text))
+/// Parses an operation such as `describe-configs`. Also accepts Kafka's spellings,
+/// `DescribeConfigs` and `DESCRIBE_CONFIGS`.
+fn parse_operation(text: &str) -> Result<AclOperation, String> {
+    let normalize = |text: &str| text.replace(['-', '_'], "").to_ascii_lowercase();
+    let operations = AclOperation::ALL.iter().copied();
+    operations.clone()
+        .find(|candidate| normalize(candidate.name()) == normalize(text))
         .ok_or_else(|| {
-            let names: Vec<&str> = all.map(AclOperation::name).collect();
+            let names: Vec<&str> = operations.map(AclOperation::name).collect();
             format!("the operations are {}", names.join(", "))
         })
 }
 
 impl Scope {
+    /// Returns whether none of the flags was given.
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// A consumer that has no group can read only partitions that it assigns to itself.
+    /// Returns whether the flags cover reading topics, but no group. A consumer that has no group
+    /// can read only partitions that it assigns to itself.
     pub(crate) fn reads_without_group(&self) -> bool {
         !self.read.is_empty() && self.group.is_empty() && !self.admin
     }
 
-    /// One ACL for each resource and operation, from any host.
-    pub(crate) fn acls(
+    /// Expands the flags into one ACL per resource and operation, for any host.
+    ///
+    /// # Errors
+    /// If the flags select no ACL.
+    pub(crate) fn acls/*>to_acls*/(
         &self,
         principal: &str,
         permission: AclPermission,
@@ -121,9 +132,9 @@ impl Scope {
                 }));
             }
         };
-        let named_or = |usual| {
+        let operations_or = |default| {
             if self.operation.is_empty() {
-                vec![usual]
+                vec![default]
             } else {
                 self.operation.clone()
             }
@@ -132,8 +143,8 @@ impl Scope {
         add(Topic, &self.write, &[Write]);
         add(Topic, &self.manage, &[Create, Delete, Alter, AlterConfigs]);
         add(Topic, &self.topic, &self.operation);
-        add(Group, &self.group, &named_or(Read));
-        add(TransactionalId, &self.transactional_id, &named_or(Write));
+        add(Group, &self.group, &operations_or(Read));
+        add(TransactionalId, &self.transactional_id, &operations_or(Write));
         if self.cluster {
             add(Cluster, &[literal(CLUSTER)], &self.operation);
         }
@@ -154,7 +165,7 @@ impl Scope {
         match (acls.is_empty(), self.operation.is_empty()) {
             (false, _) => Ok(acls),
             (true, true) => Err(Failure::usage(
-                "say what: --read TOPIC, --write TOPIC, --manage TOPIC, --group GROUP, --transactional-id ID, \
+                "name a permission: --read TOPIC, --write TOPIC, --manage TOPIC, --group GROUP, --transactional-id ID, \
                  --monitor or --admin",
             )),
             (true, false) => Err(Failure::usage(
@@ -170,17 +181,17 @@ mod tests {
 
     #[test]
     fn names_and_operations_as_people_write_them() {
-        assert_eq!(topic("*"), Ok(literal("*")));
-        assert_eq!(topic(" a.b"), Ok(literal("a.b")));
+        assert_eq!(parse_topic_pattern("*"), Ok(literal("*")));
+        assert_eq!(parse_topic_pattern(" a.b"), Ok(literal("a.b")));
         assert_eq!(
-            topic("a-*"),
+            parse_topic_pattern("a-*"),
             Ok(Name(AclPattern::Prefixed, "a-".to_owned()))
         );
-        for wrong in ["", "*a", "a*b*", "**", "'a-*'", "a b", "^a.+"] {
-            assert!(topic(wrong).is_err(), "{wrong}");
+        for invalid in ["", "*a", "a*b*", "**", "'a-*'", "a b", "^a.+"] {
+            assert!(parse_topic_pattern(invalid).is_err(), "{invalid}");
         }
         for text in ["describe-configs", "DescribeConfigs", "DESCRIBE_CONFIGS"] {
-            assert_eq!(operation(text), Ok(AclOperation::DescribeConfigs));
+            assert_eq!(parse_operation(text), Ok(AclOperation::DescribeConfigs));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Addresses of brokers, as a person or one of Kafka's files writes them.
+//! Parses broker addresses, as users and Kafka's configuration files write them.
 
 use std::net::Ipv6Addr;
 
@@ -6,35 +6,42 @@ use corelog_tls::Protocol;
 
 use super::common::Failure;
 
+/// The default port of the Kafka listener.
 pub(crate) const KAFKA_PORT: u16 = 9092;
+/// The default port of the native listener.
 pub(crate) const NATIVE_PORT: u16 = 9192;
 
-/// Each as HOST:PORT. Empty ones are left out, such as the one after a last comma.
+/// Normalizes each address to `HOST:PORT`. Skips empty entries, such as the one after a trailing
+/// comma.
 ///
 /// # Errors
-/// One that is no address, or that there is none.
-pub(crate) fn addresses(given: &[String], port: u16) -> Result<Vec<String>, Failure> {
+/// If an address is invalid, or there is none.
+pub(crate) fn addresses/*>parse_addresses*/(given: &[String], default_port: u16) -> Result<Vec<String>, Failure> {
     let given = given.iter().map(|text| text.trim());
-    let each = given.filter(|text| !text.is_empty());
-    let all: Result<Vec<String>, String> = each.map(|text| address(text, port)).collect();
-    match all.map_err(Failure::usage)? {
-        all if all.is_empty() => Err(Failure::usage("name a broker with -b HOST:PORT")),
-        all => Ok(all),
+    let non_empty = given.filter(|text| !text.is_empty());
+    let parsed: Result<Vec<String>, String> = non_empty.map(|text| address(text, default_port)).collect();
+    match parsed.map_err(Failure::usage)? {
+        parsed if parsed.is_empty() => Err(Failure::usage("name a broker with -b HOST:PORT")),
+        parsed => Ok(parsed),
     }
 }
 
-/// The TLS or SASL that an address asks for, as `SASL_SSL://HOST:PORT` does.
-pub(crate) fn protocol_of(given: &[String]) -> Option<Protocol> {
-    let named = given
+/// Returns the first TLS or SASL protocol that an address names as its scheme, as in
+/// `SASL_SSL://HOST:PORT`.
+pub(crate) fn protocol_of/*>protocol_from_scheme*/(given: &[String]) -> Option<Protocol> {
+    let with_scheme = given
         .iter()
         .filter_map(|text| text.trim().split_once("://"));
-    let mut protocols = named.filter_map(|(listener, _)| listener.parse().ok());
+    let mut protocols = with_scheme.filter_map(|(scheme, _)| scheme.parse().ok());
     protocols.find(|protocol| *protocol != Protocol::Plaintext)
 }
 
-fn address(text: &str, default_port: u16) -> Result<String, String> {
+/// Normalizes one address to `HOST:PORT`: drops its scheme, and puts a bare IPv6 address in
+/// brackets.
+fn address/*>parse_address*/(text: &str, default_port: u16) -> Result<String, String> {
     let (_, rest) = text.split_once("://").unwrap_or(("", text));
     let rest = rest.trim_end_matches('/');
+    // `Ipv6Addr` does not parse a zone such as `%eth0`.
     let without_zone = rest.split('%').next().unwrap_or(rest);
     if without_zone.parse::<Ipv6Addr>().is_ok() {
         return Ok(format!("[{rest}]:{default_port}"));
@@ -43,11 +50,11 @@ fn address(text: &str, default_port: u16) -> Result<String, String> {
         Some((host, port)) if !rest.ends_with(']') => (host, port.parse().ok()),
         _ => (rest, Some(default_port)),
     };
-    let is_host = !host.contains([' ', ';']) && (host.starts_with('[') || !host.contains(':'));
+    let is_valid_host = !host.contains([' ', ';']) && (host.starts_with('[') || !host.contains(':'));
     match port {
         // Kafka's `listeners` leave the host out.
         Some(port @ 1..) if host.is_empty() => Ok(format!("127.0.0.1:{port}")),
-        Some(port @ 1..) if is_host => Ok(format!("{host}:{port}")),
+        Some(port @ 1..) if is_valid_host => Ok(format!("{host}:{port}")),
         _ => Err(format!(
             "'{text}' is not an address: give HOST:PORT with a port from 1 to 65535, and commas \
              between several"
@@ -73,11 +80,11 @@ mod tests {
         ] {
             assert_eq!(address(text, KAFKA_PORT).as_deref(), Ok(expected));
         }
-        for wrong in ["a:", "a:0", "a:99999", "a:x", "a:1 b:2", "a:1;b:2"] {
-            assert!(address(wrong, KAFKA_PORT).is_err(), "{wrong}");
+        for invalid in ["a:", "a:0", "a:99999", "a:x", "a:1 b:2", "a:1;b:2"] {
+            assert!(address(invalid, KAFKA_PORT).is_err(), "{invalid}");
         }
-        let asked = ["PLAINTEXT://a:1", "sasl_ssl://b:1"].map(str::to_owned);
-        assert_eq!(protocol_of(&asked[..1]), None);
-        assert_eq!(protocol_of(&asked), Some(Protocol::SaslSsl));
+        let given = ["PLAINTEXT://a:1", "sasl_ssl://b:1"].map(str::to_owned);
+        assert_eq!(protocol_of(&given[..1]), None);
+        assert_eq!(protocol_of(&given), Some(Protocol::SaslSsl));
     }
 }

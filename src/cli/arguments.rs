@@ -1,4 +1,4 @@
-//! The subcommands, and what runs each.
+//! Parses the command line, and dispatches to the subcommand.
 
 use std::process::ExitCode;
 
@@ -11,22 +11,25 @@ use super::{
 
 /// An event broker that flushes to disk before it acknowledges, and speaks Kafka's protocol.
 #[derive(Parser)]
-#[command(name = "corelog", version, max_term_width = 100, after_help = EXIT_CODES)]
-struct Arguments<L: Local> {
+#[command(name = "corelog", version, max_term_width = 100, after_help = EXIT_CODES_HELP)]
+struct Arguments/*>CliArgs*/<L: Local> {
     #[command(subcommand)]
     command: Command<L>,
 }
 
-/// Subcommands that do not speak to a broker: they run one, or look at its files.
-pub trait Local: Subcommand {
+/// The subcommands that the binary adds. They connect to no broker: they run one, or inspect its
+/// files.
+pub trait Local/*>LocalCommand*/: Subcommand {
+    /// Runs the subcommand, and returns the exit code of the process.
     fn run(self) -> ExitCode;
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 done, 1 refused or corrupt, 2 wrong usage or input, \
-    3 no broker answers, 4 done in part.";
+const EXIT_CODES_HELP: &str = "Exit codes: 0 success, 1 refused or corrupt, 2 invalid usage or input, \
+    3 no broker responds, 4 partial success.";
 
+/// The subcommands of `corelog`.
 #[derive(Subcommand)]
-enum Command<L: Local> {
+enum Command/*>TopLevelCommand*/<L: Local> {
     #[command(flatten)]
     Local(L),
     #[command(alias = "topics")]
@@ -56,7 +59,7 @@ enum Command<L: Local> {
     Version,
 }
 
-/// Runs what the command line says. Bad usage ends the process with code 2.
+/// Parses the command line and runs its subcommand. Invalid usage ends the process with code 2.
 pub fn run<L: Local>() -> ExitCode {
     corelog_logging::install();
     match Arguments::<L>::parse().command {

@@ -1,4 +1,4 @@
-//! `corelog bench`.
+//! `corelog bench`: runs the benchmarks of `corelog_bench`, and prints their results.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -17,15 +17,18 @@ use super::credentials::{Route, without_secret};
 use super::load::{LoadArgs, brokers};
 use super::quantity::parse_duration;
 
-/// Measure a broker, in an open loop: latencies count from when a request was meant to start.
+const BYTES_PER_MB: f64 = 1e6;
+
+/// Benchmark a broker in an open loop: latency counts from a request's scheduled start.
 #[derive(Args)]
-pub(crate) struct Bench {
+pub(crate) struct Bench/*>BenchArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog bench`.
 #[derive(Subcommand)]
-enum Command {
+enum Command/*>BenchCommand*/ {
     Run(Run),
     Sweep(Sweep),
     Compare(Compare),
@@ -33,38 +36,38 @@ enum Command {
     Env(Env),
 }
 
-/// Measure latency at several rates. Without --rates, the rate doubles from --from on until the broker
-/// cannot follow, and then closes in on the highest rate that it can.
+/// Measure latency at several rates. Without --rates, the rate starts at --from and doubles until
+/// the broker cannot keep up. The sweep then narrows down the highest sustainable rate.
 #[derive(Args)]
-struct Sweep {
+struct Sweep/*>BenchSweepArgs*/ {
     #[command(flatten)]
     load: LoadArgs,
-    /// Records per second to begin with.
-    #[arg(long, value_name = "PER_S", value_parser = per_second, default_value_t = 1000.0)]
+    /// The initial rate, in records per second.
+    #[arg(long, value_name = "PER_S", value_parser = parse_numeric_rate, default_value_t = 1000.0)]
     from: f64,
-    /// Records per second, separated by commas.
+    /// The rates to measure, in records per second, separated by commas.
     #[arg(
         long,
         value_name = "PER_S,..",
         value_delimiter = ',',
-        value_parser = per_second,
+        value_parser = parse_numeric_rate,
         conflicts_with = "from"
     )]
     rates: Vec<f64>,
-    /// Where the results go, a folder for each run.
+    /// The directory for the results, with one subdirectory per run.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }
 
-/// Say whether B differs from A, with confidence intervals. Best with five runs or more on each side that took
-/// turns. Exits with 1 if a run is not valid.
+/// Report whether B differs from A, with confidence intervals. Works best with five or more
+/// alternating runs on each side. Exits with 1 if a run is not valid.
 #[derive(Args)]
-struct Compare {
-    /// The folder of a run, or a folder of such folders.
+struct Compare/*>BenchCompareArgs*/ {
+    /// The results of A: the directory of a run, or a directory of such directories.
     a: PathBuf,
-    /// The same for the other side.
+    /// The results of B, in the same form.
     b: PathBuf,
-    /// Where compare.json and a report go.
+    /// The directory for compare.json and a report.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// How results are printed.
@@ -72,10 +75,10 @@ struct Compare {
     format: Format,
 }
 
-/// Print what matters of this host, as every run keeps it in env.json.
+/// Print the properties of this host that affect a benchmark. Every run saves them in env.json.
 #[derive(Args)]
-struct Env {
-    /// A folder on the disk that is looked at.
+struct Env/*>BenchEnvArgs*/ {
+    /// A directory on the disk to inspect.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
 }
@@ -83,8 +86,8 @@ struct Env {
 /// Measure the limits of this machine: write and flush, loopback, and the load generator alone. Compare
 /// them only with runs of the same hour.
 #[derive(Args)]
-struct Floor {
-    /// A folder on the disk that the broker writes to.
+struct Floor/*>BenchFloorArgs*/ {
+    /// A directory on the disk that the broker writes to.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// How results are printed.
@@ -92,33 +95,35 @@ struct Floor {
     format: Format,
 }
 
-/// Measure one run at one rate. Leaves result.json, histograms and a report in a folder. Exits with 1 if
-/// the run is not valid.
+/// Measure one run at one rate. Writes result.json, histograms and a report to a directory. Exits
+/// with 1 if the run is not valid.
 #[derive(Args)]
-struct Run {
+struct Run/*>BenchRunArgs*/ {
     #[command(flatten)]
     load: LoadArgs,
-    /// Records per second, or max: as many as the broker takes, in a closed loop.
+    /// Records per second, or max: as many as the broker accepts, in a closed loop.
     #[arg(long, value_name = "PER_S|max")]
     rate: Rate,
-    /// Where the results go.
+    /// The directory for the results.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// A shell command that disturbs the cluster, such as 'kill -9 1234'. The pause that producers
-    /// felt is printed. CORELOG_BOOTSTRAP names the brokers to the command.
+    /// A shell command that disrupts the cluster during the run, such as 'kill -9 1234'. The
+    /// resulting pause of the producers is printed. The command gets the brokers in
+    /// CORELOG_BOOTSTRAP.
     #[arg(long, value_name = "COMMAND")]
     during: Option<String>,
-    /// When the command starts, since the measured time began. Without it: in the middle.
+    /// When the command starts, counted from the start of the measurement. Default: the time of
+    /// --every, or else halfway through.
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "during")]
     at: Option<Duration>,
-    /// Runs the command again and again, with this time between the starts.
+    /// Repeat the command, with this time between its starts.
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "during")]
     every: Option<Duration>,
-    /// Brokers of another cluster, which gets the same load in turns with the first. It is A in
-    /// what is printed, and the first is B.
+    /// Brokers of a second cluster to compare with. The two clusters get the same load in
+    /// alternating runs. In the output, the second cluster is A and the first is B.
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
     against: Vec<String>,
-    /// How many turns each of the two clusters gets.
+    /// The number of runs on each of the two clusters.
     #[arg(
         long,
         value_name = "N",
@@ -129,8 +134,8 @@ struct Run {
     rounds: u8,
 }
 
-/// A rate as `run` takes it, but not `max`.
-fn per_second(text: &str) -> Result<f64, String> {
+/// Parses a rate in records per second as `bench run` does, but rejects `max`.
+fn parse_numeric_rate(text: &str) -> Result<f64, String> {
     match text.parse()? {
         Rate::PerSecond(rate) => Ok(rate),
         Rate::Max => {
@@ -140,6 +145,7 @@ fn per_second(text: &str) -> Result<f64, String> {
 }
 
 impl Bench {
+    /// Runs the selected `bench` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
             Command::Run(command) => run(measuring(move |stop| command.run(stop))),
@@ -153,24 +159,27 @@ impl Bench {
     }
 }
 
-/// Works on a thread of its own; Ctrl-C asks it to stop, and what it measured is kept.
-async fn measuring(
+/// Runs a measurement on a blocking thread. Ctrl-C requests it to stop, and the results so far are
+/// kept.
+async fn measuring/*>run_interruptible*/(
     work: impl FnOnce(&Stop) -> Result<(), Failure> + Send + 'static,
 ) -> Result<(), Failure> {
     let stop = Stop::default();
-    let told = stop.clone();
-    let mut work = tokio::task::spawn_blocking(move || work(&told));
-    let ended = tokio::select! {
-        ended = &mut work => ended,
+    let worker_stop = stop.clone();
+    let mut work = tokio::task::spawn_blocking(move || work(&worker_stop));
+    let result = tokio::select! {
+        result = &mut work => result,
         _ = tokio::signal::ctrl_c() => {
             stop.request();
             work.await
         }
     };
-    ended.unwrap_or_else(|error| Err(Failure::refused(error.to_string())))
+    result.unwrap_or_else(|error| Err(Failure::refused(error.to_string())))
 }
 
 impl Run {
+    /// Runs the benchmark once, or alternately on two clusters with `--against`, and prints the
+    /// results.
     fn run(self, stop: &Stop) -> Result<(), Failure> {
         let duration = self.load.duration;
         let during = self.during.map(|command| During {
@@ -179,35 +188,36 @@ impl Run {
             every: self.every,
         });
         let (settings, route) = self.load.settings(self.rate, self.out, during)?;
-        let out = settings.out.clone();
+        let out_dir = settings.out.clone();
         if !self.against.is_empty() {
-            let other = brokers(&self.against, settings.target.driver)?;
+            let other_brokers = brokers(&self.against, settings.target.driver)?;
             let rounds = usize::from(self.rounds);
-            let compared = by_route(&route, settings, |settings| {
-                corelog_bench::against(settings, &other, rounds, &command(), stop, &mut say)
+            let comparison = by_route(&route, settings, |settings| {
+                corelog_bench::against(settings, &other_brokers, rounds, &command(), stop, &mut say)
             });
-            return tell(&compared?, Format::Text, Some(&out));
+            return tell(&comparison?, Format::Text, Some(&out_dir));
         }
         let outcome = by_route(&route, settings, |settings| {
             corelog_bench::run(settings, &command(), stop, &mut say)
         })?;
         print(&text(&outcome))?;
-        name_report(&out)?;
-        print(&format!("{}\n", out.join("result.json").display()))?;
+        name_report(&out_dir)?;
+        print(&format!("{}\n", out_dir.join("result.json").display()))?;
         judge(&outcome)
     }
 }
 
 impl Sweep {
+    /// Runs the sweep, and prints a row per rate. Fails if no run is valid.
     fn run(self, stop: &Stop) -> Result<(), Failure> {
         let rates = if self.rates.is_empty() {
             Rates::From(self.from)
         } else {
             Rates::Listed(self.rates)
         };
-        // Each run has its own rate.
+        // `Rate::Max` is a placeholder: the sweep sets the rate of each run.
         let (settings, route) = self.load.settings(Rate::Max, self.out, None)?;
-        let out = settings.out.clone();
+        let out_dir = settings.out.clone();
         let sweep = by_route(&route, settings, |settings| {
             corelog_bench::sweep(settings, &rates, &command(), stop, &mut say)
         })?;
@@ -228,7 +238,7 @@ impl Sweep {
                 ]
             })
             .collect();
-        let head = [
+        let header = [
             "RATE",
             "REACHED",
             "P50 US",
@@ -237,8 +247,8 @@ impl Sweep {
             "MAX US",
             "NOT VALID",
         ];
-        print(&latencies(&head, &rows))?;
-        name_report(&out)?;
+        print(&latencies(&header, &rows))?;
+        name_report(&out_dir)?;
         match sweep.highest_valid_rate_per_s {
             Some(rate) => print(&format!(
                 "\n{rate:.0} records/s is the highest valid rate\n"
@@ -250,13 +260,14 @@ impl Sweep {
 
 impl Compare {
     fn run(self) -> Result<(), Failure> {
-        let compared = corelog_bench::compare(&self.a, &self.b, self.out.as_deref());
-        let compared = compared.map_err(|error| failure(&error))?;
-        tell(&compared, self.format, self.out.as_deref())
+        let comparison = corelog_bench::compare(&self.a, &self.b, self.out.as_deref());
+        let comparison = comparison.map_err(|error| failure(&error))?;
+        tell(&comparison, self.format, self.out.as_deref())
     }
 }
 
 impl Floor {
+    /// Measures the baselines of this machine, and prints them.
     fn run(self, stop: &Stop) -> Result<(), Failure> {
         let floor = corelog_bench::floor(&self.dir, stop).map_err(|error| failure(&error))?;
         if self.format == Format::Json {
@@ -272,7 +283,7 @@ impl Floor {
                     cell(line.time_us.p50),
                     cell(line.time_us.p99),
                     format!("{:.0}", line.per_s),
-                    format!("{:.1}", line.bytes_per_s / 1e6),
+                    format!("{:.1}", line.bytes_per_s / BYTES_PER_MB),
                 ]
             })
             .collect();
@@ -283,41 +294,42 @@ impl Floor {
     }
 }
 
-/// Measures. If the listener doesn't fit the settings that were found, measures in the route's other way.
-fn by_route<T>(
+/// Calls `measure`. If the security settings don't match the listener, retries once with the
+/// fallback settings of `route`.
+fn by_route/*>measure_with_fallback*/<T>(
     route: &Route,
     mut settings: Settings,
     measure: impl Fn(&Settings) -> Result<T, Error>,
 ) -> Result<T, Failure> {
-    let mut measured = measure(&settings);
-    if let Some(other) = measured
+    let mut result = measure(&settings);
+    if let Some(fallback) = result
         .as_ref()
         .err()
         .and_then(|error| route.instead(error.mismatch))
     {
-        settings.target.security = other;
-        measured = measure(&settings);
+        settings.target.security = fallback;
+        result = measure(&settings);
     }
-    measured.map_err(|error| match error.mismatch {
+    result.map_err(|error| match error.mismatch {
         Some(_) => route.explained(failure(&error), error.mismatch),
         None => failure(&error),
     })
 }
 
-/// Prints a comparison, and judges it.
-fn tell(compared: &Comparison, format: Format, out: Option<&Path>) -> Result<(), Failure> {
+/// Prints a comparison. Fails if one of its runs is not valid.
+fn tell/*>print_comparison*/(comparison: &Comparison, format: Format, out_dir: Option<&Path>) -> Result<(), Failure> {
     if format == Format::Json {
-        print_json(&serde_json::json!(compared))?;
+        print_json(&serde_json::json!(comparison))?;
     } else {
         let cell = |e: &Estimate| format!("{:.1} [{:.1}, {:.1}]", e.value, e.low, e.high);
-        let rows: Vec<Vec<String>> = compared
+        let rows: Vec<Vec<String>> = comparison
             .lines
             .iter()
             .map(|line| {
-                let what = format!("{} ({})", line.what, line.unit);
+                let label = format!("{} ({})", line.what, line.unit);
                 let ratio = format!("{:.2}", line.ratio.value);
                 vec![
-                    what,
+                    label,
                     cell(&line.a),
                     cell(&line.b),
                     line.verdict.clone(),
@@ -325,28 +337,28 @@ fn tell(compared: &Comparison, format: Format, out: Option<&Path>) -> Result<(),
                 ]
             })
             .collect();
-        let head = ["FIGURE", "A", "B", "VERDICT", "B/A"];
-        print(&table(&head, &rows))?;
-        for warning in &compared.warnings {
+        let header = ["FIGURE", "A", "B", "VERDICT", "B/A"];
+        print(&table(&header, &rows))?;
+        for warning in &comparison.warnings {
             print(&format!("({warning})\n"))?;
         }
-        out.map_or(Ok(()), name_report)?;
-        print(&format!("\n{}\n", compared.verdict))?;
+        out_dir.map_or(Ok(()), name_report)?;
+        print(&format!("\n{}\n", comparison.verdict))?;
     }
-    if compared.valid {
+    if comparison.valid {
         Ok(())
     } else {
         Err(Failure::refused("a run is not valid".to_owned()))
     }
 }
 
-fn name_report(out: &Path) -> Result<(), Failure> {
-    print(&format!("\n{}\n", out.join("report.html").display()))
+fn name_report/*>print_report_path*/(out_dir: &Path) -> Result<(), Failure> {
+    print(&format!("\n{}\n", out_dir.join("report.html").display()))
 }
 
-/// A table of percentiles that explains its gaps.
-fn latencies(head: &[&str], rows: &[Vec<String>]) -> String {
-    let text = table(head, rows);
+/// Formats a table of percentiles, with a footnote if one is missing for lack of samples.
+fn latencies/*>format_latency_table*/(header: &[&str], rows: &[Vec<String>]) -> String {
+    let text = table(header, rows);
     if rows.iter().flatten().any(|cell| cell == "-") {
         format!("{text}({})\n", Summary::TOO_FEW_SAMPLES)
     } else {
@@ -354,15 +366,16 @@ fn latencies(head: &[&str], rows: &[Vec<String>]) -> String {
     }
 }
 
-/// What was typed.
-fn command() -> Vec<String> {
+/// Returns the arguments of this process with secrets hidden, for the report.
+fn command/*>redacted_command_line*/() -> Vec<String> {
     let arguments = std::env::args_os();
     arguments
-        .map(|a| without_secret(&a.to_string_lossy()))
+        .map(|argument| without_secret(&argument.to_string_lossy()))
         .collect()
 }
 
-fn judge(outcome: &Outcome) -> Result<(), Failure> {
+/// Fails with the reasons if the benchmark run is not valid.
+fn judge/*>check_run_valid*/(outcome: &Outcome) -> Result<(), Failure> {
     if outcome.valid {
         Ok(())
     } else {
@@ -373,7 +386,8 @@ fn judge(outcome: &Outcome) -> Result<(), Failure> {
     }
 }
 
-fn failure(error: &Error) -> Failure {
+/// Converts an error of the benchmark into an exit code, a message and a hint.
+fn failure/*>to_command_error*/(error: &Error) -> Failure {
     Failure {
         code: match error.kind {
             Kind::Usage => EXIT_USAGE,
@@ -385,8 +399,9 @@ fn failure(error: &Error) -> Failure {
     }
 }
 
-fn text(outcome: &Outcome) -> String {
-    let head = [
+/// Formats the latencies, throughput, pauses and notes of one run.
+fn text/*>format_outcome*/(outcome: &Outcome) -> String {
+    let header = [
         "MICROSECONDS",
         "P50",
         "P90",
@@ -407,21 +422,21 @@ fn text(outcome: &Outcome) -> String {
         .iter()
         .filter_map(|(name, summary)| Some(row(name, summary.as_ref()?)))
         .collect();
-    let mut text = latencies(&head, &rows);
+    let mut text = latencies(&header, &rows);
     text += &format!(
         "\n{:.0} records/s, {:.1} MB/s\n",
         outcome.rate_per_s,
-        outcome.bytes_per_s / 1e6
+        outcome.bytes_per_s / BYTES_PER_MB
     );
     if outcome.counted.records_read > 0 {
         text += &format!(
             "{:.0} records/s read, {:.1} MB/s\n",
             outcome.counted.read_records_per_s,
-            outcome.counted.read_bytes_per_s / 1e6
+            outcome.counted.read_bytes_per_s / BYTES_PER_MB
         );
     }
     if let Some(pause) = outcome.longest_pause_ms {
-        text += &format!("{pause:.1} ms is the longest pause: a request waited so long\n");
+        text += &format!("{pause:.1} ms is the longest pause: one request waited this long\n");
     }
     if let Some(pauses) = outcome.event_pause_ms {
         text += &format!(
@@ -435,7 +450,8 @@ fn text(outcome: &Outcome) -> String {
     text
 }
 
-fn row(name: &str, summary: &Summary) -> Vec<String> {
+/// Returns the cells for one kind of latency: its name, percentiles, maximum and sample count.
+fn row/*>latency_row*/(name: &str, summary: &Summary) -> Vec<String> {
     let cell = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.0}"));
     let mut row = vec![name.to_owned()];
     row.extend(summary.percentiles().map(cell));

@@ -1,4 +1,4 @@
-//! `corelog cluster`.
+//! `corelog cluster`: dispatches its subcommands, and implements `cluster info`.
 
 use std::process::ExitCode;
 
@@ -17,15 +17,16 @@ use super::moves::Moves;
 use super::recover::Recover;
 use super::upgrade::Upgrade;
 
-/// Look at a cluster, and change its members.
+/// Inspect a cluster, and change its members.
 #[derive(Args)]
-pub(crate) struct Cluster {
+pub(crate) struct Cluster/*>ClusterArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog cluster`.
 #[derive(Subcommand)]
-enum Command {
+enum Command/*>ClusterCommand*/ {
     /// Show the cluster's id and its brokers; a star marks the active controller. A broker is alive, draining,
     /// drained, fenced, or lost if it can't be reached.
     #[command(visible_alias = "status", alias = "describe")]
@@ -44,18 +45,20 @@ enum Command {
     LogLevel(LogLevel),
 }
 
+/// The arguments of `corelog cluster info`.
 #[derive(Args)]
-struct Info {
+struct Info/*>ClusterInfoArgs*/ {
     #[command(flatten)]
     common: Common,
 }
 
 impl Cluster {
+    /// Runs the selected `cluster` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
             Command::Info(info) => run(info.run()),
             Command::Health(health) => health.run(),
-            Command::MayStop(may) => run(may.run()),
+            Command::MayStop(may_stop) => run(may_stop.run()),
             Command::Moves(moves) => run(moves.run()),
             Command::Drain(drain) => run(drain.run()),
             Command::Undrain(undrain) => run(undrain.run()),
@@ -68,6 +71,7 @@ impl Cluster {
 }
 
 impl Info {
+    /// Prints the cluster's id and its brokers.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let (info, health) = client.describe_health().await?;
@@ -112,11 +116,14 @@ impl Info {
     }
 }
 
-/// The leader of the metadata. Brokers name themselves as the controller, because each forwards changes to that leader.
-async fn controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
+/// Returns the leader of the controller quorum. Prints a warning if the request for it fails.
+///
+/// The controller in `info` is only a fallback: each broker names itself there, because it forwards
+/// changes to the leader.
+async fn controller/*>find_active_controller*/(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
     match timeout(LEADERS_WAIT, client.controller_quorum()).await {
         Ok(Ok(Some(quorum))) => quorum.leader,
-        // With ZooKeeper, brokers name the real one.
+        // With ZooKeeper there is no quorum, and brokers name the real controller.
         Ok(Ok(None)) => info.controller,
         Ok(Err(_)) | Err(_) => {
             say("corelog: warning: no active controller is known: see 'corelog cluster health'");
@@ -125,25 +132,26 @@ async fn controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
     }
 }
 
-fn health_of(health: &ClusterHealth, id: NodeId) -> Option<&NodeHealth> {
+fn health_of/*>find_node_health*/(health: &ClusterHealth, id: NodeId) -> Option<&NodeHealth> {
     health.nodes.iter().find(|node| node.node == id)
 }
 
-fn state(node: &ClusterNode, health: &ClusterHealth) -> &'static str {
+/// Returns a broker's state: `alive`, `draining`, `drained`, `fenced` or `lost`.
+fn state/*>node_state*/(node: &ClusterNode, health: &ClusterHealth) -> &'static str {
     let id = node.broker.node;
-    // No node is called active where brokers don't tell.
+    // An empty list means that the brokers don't report which nodes are active.
     let is_drained = !health.active.is_empty() && !health.active.contains(&id);
     match health_of(health, id) {
-        Some(known) if !known.is_reachable => "lost",
+        Some(status) if !status.is_reachable => "lost",
         _ if node.fenced => "fenced",
-        Some(known) if is_drained && known.holds == 0 => "drained",
+        Some(status) if is_drained && status.holds == 0 => "drained",
         Some(_) if is_drained => "draining",
         _ => "alive",
     }
 }
 
-/// One broker, as people read it.
-fn row(node: &ClusterNode, controller: Option<NodeId>, health: &ClusterHealth) -> Vec<String> {
+/// Returns the cells of one broker in the table of `cluster info`.
+fn row/*>broker_row*/(node: &ClusterNode, controller: Option<NodeId>, health: &ClusterHealth) -> Vec<String> {
     let broker = &node.broker;
     let star = if controller == Some(broker.node) {
         "*"

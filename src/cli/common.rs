@@ -1,4 +1,5 @@
-//! What every command that speaks to a cluster takes, and how it ends.
+//! The parts that all client commands share: connection flags, errors with exit codes and hints,
+//! and printing.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -17,34 +18,37 @@ use super::patience::explain_waits;
 pub(crate) use super::terminal::table;
 use super::terminal::{harmless, visible};
 
-/// The cluster was reached, and refused.
+/// The exit code when the cluster was reached, and refused the request.
 pub(crate) const EXIT_REFUSED: u8 = 1;
-/// The command line, or what was read from a file or a pipe, is wrong.
+/// The exit code when the command line, or the input from a file or a pipe, is invalid.
 pub(crate) const EXIT_USAGE: u8 = 2;
-/// No broker could be reached, or none answered in time.
+/// The exit code when no broker could be reached, or none responded in time.
 pub const EXIT_UNREACHABLE: u8 = 3;
-/// Some of several things were done, others were not.
+/// The exit code when some of several operations succeeded, and others failed.
 pub const EXIT_PARTIAL: u8 = 4;
 
-/// How long a command waits for offline partitions, before it goes on without them.
+/// How long a command waits for offline partitions to get a leader, before it continues without
+/// them.
 pub(crate) const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
-/// What the tools of Kafka and Redpanda call `--bootstrap`, beside `--bootstrap-server`.
+/// The names that the tools of Kafka and Redpanda have for `--bootstrap`, besides
+/// `--bootstrap-server`.
 pub(crate) const BOOTSTRAP_ALIASES: [&str; 3] = ["brokers", "bootstrap-servers", "broker-list"];
 
 /// How results are printed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Format {
-    /// Tables and lines for people.
+pub enum Format/*>OutputFormat*/ {
+    /// Human-readable tables and lines.
     Text,
-    /// JSON: one document, or one per line for output that has no end.
+    /// JSON: one document, or one per line for streaming output.
     Json,
 }
 
+/// The flags of every command that connects to a cluster: brokers, credentials and output format.
 #[derive(Args, Debug)]
-pub(crate) struct Common {
-    /// Bootstrap brokers, as HOST:PORT, separated by commas. Without it: bootstrap.servers of the client
-    /// settings, or 127.0.0.1:9092.
+pub(crate) struct Common/*>CommonArgs*/ {
+    /// Bootstrap brokers, as HOST:PORT, separated by commas. Default: bootstrap.servers of the
+    /// client settings, or 127.0.0.1:9092.
     #[arg(
         short,
         long,
@@ -63,14 +67,16 @@ pub(crate) struct Common {
 }
 
 impl Common {
-    /// For a command that is expected to end: if it takes long, the cause is printed.
-    pub(crate) async fn client(&self) -> Result<Client, Failure> {
+    /// Connects to the cluster for a command that is expected to finish soon. If the command takes
+    /// long, a background task prints the cause.
+    pub(crate) async fn client/*>connect*/(&self) -> Result<Client, Failure> {
         let client = self.client_with(Options::default()).await?;
         tokio::spawn(explain_waits(client.clone()));
         Ok(client)
     }
 
-    pub(crate) async fn client_with(&self, options: Options) -> Result<Client, Failure> {
+    /// Connects to the cluster with these options. Long waits are not reported.
+    pub(crate) async fn client_with/*>connect_with*/(&self, options: Options) -> Result<Client, Failure> {
         let route = self.credentials.route(&Brokers {
             given: &self.bootstrap,
             port: KAFKA_PORT,
@@ -83,16 +89,19 @@ impl Common {
     }
 }
 
-/// Why a command failed, in words and as an exit code.
+/// The failure of a command: its exit code, and the text for standard error.
 #[derive(Debug)]
-pub struct Failure {
+pub struct Failure/*>CommandError*/ {
+    /// The exit code of the process.
     pub code: u8,
+    /// The error message. Empty if there is nothing more to print.
     pub message: String,
-    /// What to do next.
+    /// Advice on what to do next, printed below the message.
     pub hint: Option<String>,
 }
 
 impl Failure {
+    /// Creates an error for invalid arguments or input, with exit code 2.
     pub fn usage(message: impl Display) -> Self {
         Self {
             code: EXIT_USAGE,
@@ -101,6 +110,7 @@ impl Failure {
         }
     }
 
+    /// Creates an error for a refused or failed operation, with exit code 1.
     pub fn refused(message: impl Display) -> Self {
         Self {
             code: EXIT_REFUSED,
@@ -108,8 +118,10 @@ impl Failure {
         }
     }
 
-    pub(crate) fn of(error: &Error) -> Self {
+    /// Converts an error of the client, and chooses the exit code and the hint for it.
+    pub(crate) fn of/*>from_client_error*/(error: &Error) -> Self {
         let code = match error.kind {
+            // The broker was reached, but its TLS or SASL settings differ from the client's.
             _ if error.mismatch().is_some() => EXIT_REFUSED,
             Kind::Connect | Kind::Disconnected | Kind::TimedOut => EXIT_UNREACHABLE,
             Kind::Invalid => EXIT_USAGE,
@@ -122,29 +134,30 @@ impl Failure {
         }
     }
 
-    /// Of an output that cannot be written. A reader that went away is no failure.
-    pub(crate) fn output(error: &io::Error) -> Self {
-        let quiet = error.kind() == io::ErrorKind::BrokenPipe;
+    /// Converts a failed write to standard output. A closed pipe is no failure: it gives exit code
+    /// 0 and no message.
+    pub(crate) fn output/*>from_output_error*/(error: &io::Error) -> Self {
+        let is_broken_pipe = error.kind() == io::ErrorKind::BrokenPipe;
         Self {
-            code: if quiet { 0 } else { EXIT_REFUSED },
-            message: if quiet {
+            code: if is_broken_pipe { 0 } else { EXIT_REFUSED },
+            message: if is_broken_pipe {
                 String::new()
             } else {
-                format!("write the output: {error}")
+                format!("cannot write the output: {error}")
             },
             hint: None,
         }
     }
 
-    /// Prints it, and gives the exit code.
-    pub fn tell(&self) -> ExitCode {
-        // Nobody is left to tell if this fails.
-        let mut out = io::stderr().lock();
+    /// Prints the message and the hint to standard error, and returns the exit code.
+    pub fn tell/*>report*/(&self) -> ExitCode {
+        // A failed write to standard error cannot be reported anywhere.
+        let mut stderr = io::stderr().lock();
         if !self.message.is_empty() {
-            let _ = writeln!(out, "corelog: {}", harmless(&self.message));
+            let _ = writeln!(stderr, "corelog: {}", harmless(&self.message));
         }
         if let Some(hint) = &self.hint {
-            let _ = writeln!(out, "{}", harmless(hint));
+            let _ = writeln!(stderr, "{}", harmless(hint));
         }
         ExitCode::from(self.code)
     }
@@ -162,16 +175,17 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Whether the broker refused with one of these codes; a name may be cut short.
-pub(crate) fn has_code(error: &Error, names: &[&str]) -> bool {
+/// Returns whether the name of the broker's error code starts with one of `prefixes`.
+pub(crate) fn has_code/*>has_error_code*/(error: &Error, prefixes: &[&str]) -> bool {
     let code = error.code().map(|code| code.to_string());
-    code.is_some_and(|code| names.iter().any(|name| code.starts_with(name)))
+    code.is_some_and(|code| prefixes.iter().any(|prefix| code.starts_with(prefix)))
 }
 
-fn hint(error: &Error) -> Option<String> {
+/// Returns advice on how to resolve an error of the client, if there is any.
+fn hint/*>hint_for_error*/(error: &Error) -> Option<String> {
     match error.mismatch() {
         Some(mismatch) => Some(mismatch.remedy().to_owned()),
-        // The broker has named the setting or the command.
+        // The broker's message already names the setting or the command that helps.
         None if ["max.decompressed", "corelog mirror"]
             .iter()
             .any(|name| error.context.contains(name)) =>
@@ -182,47 +196,47 @@ fn hint(error: &Error) -> Option<String> {
     }
 }
 
-/// What to do about a refusal whose text has the name of one of Kafka's error codes.
-pub(crate) fn hint_for(refusal: &str) -> Option<String> {
-    let text = match refusal {
-        n if n.contains("TOPIC_AUTHORIZATION_FAILED") => {
+/// Returns advice for the Kafka error code whose name occurs in `message`.
+pub(crate) fn hint_for/*>hint_for_error_code*/(message: &str) -> Option<String> {
+    let text = match message {
+        _ if message.contains("TOPIC_AUTHORIZATION_FAILED") => {
             "No ACL allows this on the topic. An administrator adds one with 'corelog acl allow USER' and \
              --read, --write or --manage TOPIC."
         }
-        n if n.contains("GROUP_AUTHORIZATION_FAILED") => {
+        _ if message.contains("GROUP_AUTHORIZATION_FAILED") => {
             "No ACL allows this on the group. An administrator adds one with 'corelog acl allow USER --group GROUP'."
         }
-        n if n.contains("TRANSACTIONAL_ID_AUTHORIZATION_FAILED") => {
+        _ if message.contains("TRANSACTIONAL_ID_AUTHORIZATION_FAILED") => {
             "No ACL allows this transactional id. An administrator adds one with 'corelog acl allow USER \
              --transactional-id ID'."
         }
-        n if n.contains("CLUSTER_AUTHORIZATION_FAILED") => {
+        _ if message.contains("CLUSTER_AUTHORIZATION_FAILED") => {
             "No ACL allows this on the cluster. An administrator adds one with 'corelog acl allow USER' and \
              --monitor or --admin. A producer needs only --write TOPIC."
         }
-        n if n.contains("THROTTLING_QUOTA_EXCEEDED") => "'corelog quota list' shows the quotas.",
-        n if n.contains("UNKNOWN_TOPIC") => {
-            "'corelog topic list' shows the topics; 'corelog topic create NAME' makes one."
+        _ if message.contains("THROTTLING_QUOTA_EXCEEDED") => "'corelog quota list' shows the quotas.",
+        _ if message.contains("UNKNOWN_TOPIC") => {
+            "'corelog topic list' shows the topics; 'corelog topic create NAME' creates one."
         }
-        n if n.contains("TOPIC_ALREADY_EXISTS") => {
+        _ if message.contains("TOPIC_ALREADY_EXISTS") => {
             "'corelog topic describe NAME' shows it; 'corelog topic alter' changes its settings."
         }
-        n if n.contains("INVALID_REPLICATION_FACTOR") => {
-            "Ask for at most as many replicas as 'corelog cluster info' shows brokers."
+        _ if message.contains("INVALID_REPLICATION_FACTOR") => {
+            "The replication factor can't exceed the number of brokers: 'corelog cluster info' lists them."
         }
-        n if n.contains("OFFSET_OUT_OF_RANGE") => {
+        _ if message.contains("OFFSET_OUT_OF_RANGE") => {
             "'corelog topic describe NAME' shows the first and the next offset of each partition."
         }
-        n if n.contains("KAFKA_STORAGE_ERROR") => {
+        _ if message.contains("KAFKA_STORAGE_ERROR") => {
             "The broker's disk is full or has failed, or the log is corrupt there: the broker's log says \
              which. 'corelog consume -o OFFSET' reads the records after a corrupt range."
         }
-        n if n.contains("INVALID_TOPIC") => {
-            "A topic's name has ASCII letters, digits, '.', '_' and '-'. Internal topics can't be \
+        _ if message.contains("INVALID_TOPIC") => {
+            "A topic name consists of ASCII letters, digits, '.', '_' and '-'. Internal topics can't be \
              written, trimmed or given more partitions."
         }
-        n if n.contains("MESSAGE_TOO_LARGE") && !n.contains("max.decompressed") => {
-            "The topic's setting max.message.bytes bounds a batch: 'corelog topic alter NAME --set \
+        _ if message.contains("MESSAGE_TOO_LARGE") && !message.contains("max.decompressed") => {
+            "The topic's setting max.message.bytes limits the size of a batch: 'corelog topic alter NAME --set \
              max.message.bytes=N'."
         }
         _ => return None,
@@ -230,29 +244,31 @@ pub(crate) fn hint_for(refusal: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Runs a command on a runtime of its own.
+/// Runs a command on a new tokio runtime, prints its error if it fails, and returns the exit code.
 pub fn run(command: impl Future<Output = Result<(), Failure>>) -> ExitCode {
     run_pinned(pin!(command))
 }
 
-/// Apart, so that tokio's runtime is built into the program once and not with every command.
+/// The non-generic body of [`run`], so that tokio's runtime is compiled once and not once per
+/// command.
 fn run_pinned(command: Pin<&mut dyn Future<Output = Result<(), Failure>>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build();
-    let ended = match runtime {
+    let result = match runtime {
         Ok(runtime) => runtime.block_on(command),
-        Err(error) => Err(Failure::refused(format!("start threads: {error}"))),
+        Err(error) => Err(Failure::refused(format!("cannot start threads: {error}"))),
     };
-    match ended {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.tell(),
     }
 }
 
-/// Topics by name. An offline partition holds up no other.
-pub(crate) async fn topics_named(
+/// Fetches the metadata of the named topics. Waits at most [`LEADERS_WAIT`] for offline partitions,
+/// so that they don't block the others.
+pub(crate) async fn topics_named/*>fetch_topics*/(
     client: &Client,
     names: &[String],
 ) -> Result<BTreeMap<String, TopicMetadata>, Error> {
@@ -261,30 +277,33 @@ pub(crate) async fn topics_named(
     client.topics_led(filter, LEADERS_WAIT).await
 }
 
-/// Fails if one of several things has failed, with a line for each. `failed` has their names, and `what` is the
-/// verb phrase that goes before a name.
-pub(crate) fn outcomes(done: usize, failed: &[(String, Error)], what: &str) -> Result<(), Failure> {
-    let Some((_, first)) = failed.first() else {
+/// Fails with one line per item in `failed`, unless that is empty. The exit code is
+/// [`EXIT_PARTIAL`] if other items succeeded.
+///
+/// `action` is the phrase that goes before an item's name, such as "delete topic".
+pub(crate) fn outcomes/*>check_failures*/(success_count: usize, failed: &[(String, Error)], action: &str) -> Result<(), Failure> {
+    let Some((_, first_error)) = failed.first() else {
         return Ok(());
     };
     let line = |(name, error): &(String, Error)| {
         if error.names(name) {
             visible(&error.to_string())
         } else {
-            visible(&format!("{what} {name}: {error}"))
+            visible(&format!("{action} {name}: {error}"))
         }
     };
     let lines: Vec<String> = failed.iter().map(line).collect();
-    let failure = Failure::of(first);
+    let failure = Failure::of(first_error);
     Err(Failure {
-        code: if done > 0 { EXIT_PARTIAL } else { failure.code },
+        code: if success_count > 0 { EXIT_PARTIAL } else { failure.code },
         message: lines.join("\ncorelog: "),
         hint: failure.hint,
     })
 }
 
-/// Fails if a result lacks something, because these partitions are offline. `lack` says what.
-pub(crate) fn despite_offline(lack: &str, offline: &[String]) -> Result<(), Failure> {
+/// Fails with [`EXIT_PARTIAL`] if `offline` names any partition. `consequence` describes what the
+/// result lacks because of them.
+pub(crate) fn despite_offline/*>check_none_offline*/(consequence: &str, offline: &[String]) -> Result<(), Failure> {
     let verb = match offline.len() {
         0 => return Ok(()),
         1 => "is",
@@ -292,21 +311,25 @@ pub(crate) fn despite_offline(lack: &str, offline: &[String]) -> Result<(), Fail
     };
     Err(Failure {
         code: EXIT_PARTIAL,
-        message: format!("{lack}: {} {verb} offline", first_named(offline, 0)),
-        hint: Some("'corelog cluster health' says which nodes can't be reached.".to_owned()),
+        message: format!("{consequence}: {} {verb} offline", first_named(offline, 0)),
+        hint: Some("'corelog cluster health' shows which nodes can't be reached.".to_owned()),
     })
 }
 
-/// Prints a line for people beside the results. The command goes on if nobody is left to read it.
-pub(crate) fn say(line: &str) {
+/// Prints one escaped line to standard error. Ignores a failed write, so that the command
+/// continues.
+pub(crate) fn say/*>print_stderr*/(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", visible(line));
 }
 
-/// Prints all of it, or fails as a reader that went away does.
+/// Prints text to standard output with terminal control codes escaped, and flushes it.
+///
+/// # Errors
+/// If the write fails. For a closed pipe, the error has exit code 0.
 pub fn print(text: &str) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    out.write_all(harmless(text).as_bytes())?;
-    Ok(out.flush()?)
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(harmless(text).as_bytes())?;
+    Ok(stdout.flush()?)
 }
 
 /// Prints one JSON document.

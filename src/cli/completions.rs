@@ -1,4 +1,4 @@
-//! `corelog completions`.
+//! `corelog completions`: generates completion scripts for shells.
 
 use std::process::ExitCode;
 
@@ -7,10 +7,10 @@ use clap_complete::{Shell, generate};
 
 use super::common::{print, run};
 
-/// Print a script that completes the command line, for a shell to read.
+/// Print a completion script for a shell.
 #[derive(Args)]
 #[command(after_help = "For example: corelog completions bash > /etc/bash_completion.d/corelog")]
-pub(crate) struct Completions {
+pub(crate) struct Completions/*>CompletionsArgs*/ {
     #[arg(value_enum)]
     shell: Shell,
 }

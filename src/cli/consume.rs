@@ -1,4 +1,5 @@
-//! `corelog consume`.
+//! `corelog consume`: prints the records of selected partitions, or those that it gets as a member
+//! of a group.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,29 +21,29 @@ use super::json::{COPY_HELP, json_of};
 use super::member::Member;
 use super::output::Output;
 use super::selection::{Partitions, Topics};
-use super::start::{PLACE_HELP, Place, Range, parse_range};
+use super::start::{OFFSET_HELP, Place, Range, parse_range};
 use super::stop::Stop;
-use super::template::{HELP, Template, parse_template};
+use super::template::{TEMPLATE_HELP, Template, parse_template};
 
-/// Read records, from the start unless told otherwise, until it is stopped.
+/// Read records and print them. By default, it begins at the start and runs until it is stopped.
 #[derive(Args)]
-#[command(after_help = format!("{PLACE_HELP}\n\n{HELP}\n\n{COPY_HELP}"))]
-pub(crate) struct Consume {
+#[command(after_help = format!("{OFFSET_HELP}\n\n{TEMPLATE_HELP}\n\n{COPY_HELP}"))]
+pub(crate) struct Consume/*>ConsumeArgs*/ {
     #[command(flatten)]
     topics: Topics,
     /// Where to begin: start, end, N, +N after the start, -N before the end, @TIME. FROM:TO also
-    /// says where to end, as in :end, 100:200 or @-2h:@-1h; the record at TO is not read.
+    /// sets where to end, as in :end, 100:200 or @-2h:@-1h; the record at TO is not read.
     #[arg(short, long, value_name = "FROM[:TO]", default_value = "start", value_parser = parse_range, allow_hyphen_values = true)]
     offset: Range,
     /// The same as --offset start, as Kafka's console consumer writes it.
     #[arg(long, hide = true, conflicts_with = "offset")]
     from_beginning: bool,
-    /// Read as a member of this consumer group, and commit each record once it is printed. In a partition
-    /// without a committed offset, --offset says where to begin: start or end.
+    /// Read as a member of this consumer group, and commit each record once it is printed. In a
+    /// partition without a committed offset, --offset sets where to begin: start or end.
     #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partitions", "exit_at_end"])]
     group: Option<String>,
-    /// Print only the records with exactly this key. All chosen partitions are read, because producers differ in where
-    /// they put a key.
+    /// Print only the records with exactly this key. All selected partitions are read, because
+    /// producers differ in how they map keys to partitions.
     #[arg(short, long, value_name = "KEY", conflicts_with = "group")]
     key: Option<OsString>,
     /// Stop after this many records.
@@ -53,7 +54,7 @@ pub(crate) struct Consume {
     /// How a record is printed.
     #[arg(short, long = "output-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_template)]
     f: Template,
-    /// Stop at the end that each partition has when the command starts.
+    /// Stop at the end offset that each partition has when the command starts.
     #[arg(short, long)]
     exit_at_end: bool,
     /// Leave out the records of open and aborted transactions.
@@ -63,21 +64,23 @@ pub(crate) struct Consume {
     common: Common,
 }
 
-/// What a member of a group writes at a time: it commits as far as whoever reads the output has come.
-const PIECE_BYTES: usize = 32 << 10;
-/// An output that takes longer for a piece is slow.
-const SLOW_AFTER: Duration = Duration::from_millis(100);
-/// How long the output may still take once the command was asked to stop.
-const LAST_PIECE_WAIT: Duration = Duration::from_secs(1);
+/// The size of the chunks in which a group member writes its output. It commits only the records of
+/// chunks that were written.
+const PIECE_BYTES/*>OUTPUT_CHUNK_BYTES*/: usize = 32 << 10;
+/// How long the write of a chunk may take before the member sends heartbeats during the wait.
+const SLOW_AFTER/*>SLOW_OUTPUT_THRESHOLD*/: Duration = Duration::from_millis(100);
+/// How long the write of the current chunk may still take after a stop signal.
+const LAST_PIECE_WAIT/*>LAST_CHUNK_TIMEOUT*/: Duration = Duration::from_secs(1);
 
-/// What became of a piece of the output.
+/// The outcome of writing one chunk of records to standard output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Handed {
-    Over,
-    /// It is written, and the command was asked to stop.
-    Last,
-    /// The command was asked to stop, and nobody takes the piece.
-    Stuck,
+enum Handed/*>ChunkOutcome*/ {
+    /// The chunk was written, and the command continues.
+    Over/*>Written*/,
+    /// A stop signal arrived, and the chunk was still written in time.
+    Last/*>WrittenAfterStop*/,
+    /// A stop signal arrived, and the reader of the output did not accept the chunk in time.
+    Stuck/*>Abandoned*/,
 }
 
 impl Consume {
@@ -88,20 +91,23 @@ impl Consume {
         run(self.consume())
     }
 
-    /// The partitions to read, and those that are offline: they hold up no other.
-    async fn partitions(
+    /// Splits the selected partitions into those with a leader and those that are offline, so that
+    /// the latter don't block the others.
+    async fn partitions/*>select_partitions*/(
         &self,
         client: &Client,
     ) -> Result<(Vec<TopicPartition>, Vec<TopicPartition>), Failure> {
         let topics = topics_named(client, &self.topics.names()).await?;
-        let is_led = |one: &TopicPartition| {
-            let partition = &topics[&one.topic].partitions[&one.partition];
+        let has_leader = |candidate: &TopicPartition| {
+            let partition = &topics[&candidate.topic].partitions[&candidate.partition];
             partition.leader.is_some()
         };
-        let chosen = self.partitions.of_topics(&topics)?;
-        Ok(chosen.into_iter().partition(is_led))
+        let selected = self.partitions.of_topics(&topics)?;
+        Ok(selected.into_iter().partition(has_leader))
     }
 
+    /// Connects and prints records. If offline partitions were skipped, fails after reading the
+    /// others.
     async fn consume(self) -> Result<(), Failure> {
         let client = self.common.client_with(Options::default()).await?;
         if self.group.is_some() {
@@ -117,19 +123,21 @@ impl Consume {
             (false, true) => EXIT_REFUSED,
             (false, false) => EXIT_PARTIAL,
         };
-        // It was told before.
+        // The offline partitions were reported above.
         Err(Failure {
             code,
             ..Failure::usage("")
         })
     }
 
-    async fn consume_from(
+    /// Resolves `--offset` in each partition, and prints the records in that range, without a
+    /// group.
+    async fn consume_from/*>consume_partitions*/(
         &self,
         client: &Client,
         partitions: &[TopicPartition],
     ) -> Result<(), Failure> {
-        let from = self
+        let starts = self
             .offset
             .from
             .find(client, partitions, self.isolation())
@@ -141,19 +149,20 @@ impl Consume {
         };
         let mut ends: Option<BTreeMap<TopicPartition, Offset>> = None;
         if let Some(to) = to {
-            let found = to.find(client, partitions, self.isolation()).await?;
+            let resolved = to.find(client, partitions, self.isolation()).await?;
             ends = Some(
-                found
+                resolved
                     .into_iter()
                     .map(|to| (to.partition, to.offset))
                     .collect(),
             );
         }
         let mut assignments = Vec::new();
-        for from in from {
+        for from in starts {
             let outside = from.outside();
             let partition = from.partition;
             let offset = from.offset;
+            // Skip a partition whose range is empty.
             if let Some(ends) = &mut ends
                 && ends.get(&partition).is_none_or(|end| offset >= *end)
             {
@@ -181,18 +190,19 @@ impl Consume {
         }
     }
 
-    fn options(&self) -> ConsumerOptions {
+    fn options/*>consumer_options*/(&self) -> ConsumerOptions {
         ConsumerOptions {
             isolation: self.isolation(),
             ..ConsumerOptions::default()
         }
     }
 
+    /// Joins the group, prints records until it is stopped, and then commits and leaves.
     async fn consume_in_group(&self, client: Client) -> Result<(), Failure> {
-        let (first, out_of_range) = match (self.offset.from, self.offset.to) {
+        let (default_start, out_of_range) = match (self.offset.from, self.offset.to) {
             (Place::Start, None) => (Start::Earliest, OutOfRange::Earliest),
             (Place::End, None) => (Start::Latest, OutOfRange::Latest),
-            _ => return Err(Failure::usage("a group begins at --offset start or end")),
+            _ => return Err(Failure::usage("with --group, --offset must be start or end")),
         };
         let group = self.group.clone().unwrap_or_default();
         let topics = self.topics.names();
@@ -201,73 +211,78 @@ impl Consume {
             out_of_range,
             ..self.options()
         };
-        let mut member = Member::new(client, group, topics, options, first);
-        // Until it joins, a signal just ends it.
+        let mut member = Member::new(client, group, topics, options, default_start);
+        // Signals are not caught yet: there is nothing to clean up before the member joins.
         member.learn().await?;
         let mut stop = Stop::listen()?;
-        let ended = self.read_as(&mut member, &mut stop).await;
-        // Every way out commits and leaves: else the next member waits for this one's session.
-        let left = tokio::select! {
-            left = member.leave() => left,
+        let read_result = self.read_as(&mut member, &mut stop).await;
+        // Commit and leave on every path. Otherwise the next member waits for this one's session to
+        // time out.
+        let leave_result = tokio::select! {
+            leave_result = member.leave() => leave_result,
             _ = stop.asked() => Err(Failure::refused(
-                "stopped before the group was left: what was read last may be read again",
+                "stopped before leaving the group: the last records may be read again",
             )),
         };
-        ended.and(left)
+        read_result.and(leave_result)
     }
 
-    /// Until it was asked to stop, or has as many records as it is to read.
-    async fn read_as(&self, member: &mut Member, stop: &mut Stop) -> Result<(), Failure> {
+    /// Prints the member's records until a stop signal arrives or `--num` is reached.
+    async fn read_as/*>print_group_records*/(&self, member: &mut Member, stop: &mut Stop) -> Result<(), Failure> {
         let mut output = Output::start();
-        let mut left = self.num.unwrap_or(u64::MAX);
-        while left > 0 {
+        let mut remaining = self.num.unwrap_or(u64::MAX);
+        while remaining > 0 {
             let records = tokio::select! {
                 records = member.poll() => records?,
                 _ = stop.asked() => break,
             };
-            let wanted = usize::try_from(left).unwrap_or(usize::MAX);
-            let mut rest = &records[..records.len().min(wanted)];
+            let limit = usize::try_from(remaining).unwrap_or(usize::MAX);
+            let mut rest = &records[..records.len().min(limit)];
             // A partition that is reassigned while the output is slow is read again, perhaps by another member.
             while rest.first().is_some_and(|next| member.has(&next.partition)) {
-                let (piece, later) = rest.split_at(self.put_piece(rest, &output));
-                let handed = hand_over(&mut output, member, stop).await?;
-                if handed == Handed::Stuck {
+                let (chunk, later) = rest.split_at(self.put_piece(rest, &output));
+                let outcome = hand_over(&mut output, member, stop).await?;
+                if outcome == Handed::Stuck {
                     return Ok(());
                 }
-                // Not before they are written: whoever reads the output may have gone.
-                piece.iter().for_each(|record| member.done(record));
-                if handed == Handed::Last {
+                // Mark records only after they are written: the reader of the output may have
+                // exited.
+                chunk.iter().for_each(|record| member.done(record));
+                if outcome == Handed::Last {
                     return Ok(());
                 }
-                left -= piece.len() as u64;
+                remaining -= chunk.len() as u64;
                 rest = later;
             }
         }
         Ok(())
     }
 
-    /// Hands some of these records to the output; at least one. How many.
-    fn put_piece(&self, records: &[ConsumedRecord], output: &Output) -> usize {
-        let mut piece = Vec::new();
+    /// Formats the first records into one chunk, and submits it to `output`. Returns their number,
+    /// which is at least one.
+    fn put_piece/*>submit_chunk*/(&self, records: &[ConsumedRecord], output: &Output) -> usize {
+        let mut chunk = Vec::new();
         let mut count = 0;
         for record in records {
-            self.write(record, &mut piece);
+            self.write(record, &mut chunk);
             count += 1;
-            if piece.len() >= PIECE_BYTES {
+            if chunk.len() >= PIECE_BYTES {
                 break;
             }
         }
-        output.write(piece);
+        output.write(chunk);
         count
     }
 
-    async fn read(
+    /// Prints records until `--num` is reached, or each partition has reached its exclusive end
+    /// offset in `ends`.
+    async fn read/*>print_records*/(
         &self,
         mut consumer: Consumer,
         mut ends: Option<BTreeMap<TopicPartition, Offset>>,
     ) -> Result<(), Failure> {
-        let mut left = self.num.unwrap_or(u64::MAX);
-        let mut out = Vec::new();
+        let mut remaining = self.num.unwrap_or(u64::MAX);
+        let mut buffer = Vec::new();
         loop {
             let records = consumer.poll().await?;
             for record in records.iter().filter(|record| self.has_key(record)) {
@@ -275,43 +290,45 @@ impl Consume {
                 if ends.is_some() && end.is_none_or(|end| record.offset >= *end) {
                     continue;
                 }
-                self.write(record, &mut out);
-                left -= 1;
-                if left == 0 {
+                self.write(record, &mut buffer);
+                remaining -= 1;
+                if remaining == 0 {
                     break;
                 }
             }
             let mut stdout = io::stdout().lock();
-            stdout.write_all(&out)?;
+            stdout.write_all(&buffer)?;
             stdout.flush()?;
-            out.clear();
+            buffer.clear();
             if let Some(ends) = &mut ends {
                 // Control records and gaps move the position without a record.
                 let reached = |p: &TopicPartition, end: &Offset| {
-                    consumer.position(p).is_some_and(|at| at >= *end)
+                    consumer.position(p).is_some_and(|position| position >= *end)
                 };
-                let done: Vec<TopicPartition> = ends
+                let finished: Vec<TopicPartition> = ends
                     .iter()
                     .filter(|(p, end)| reached(p, end))
                     .map(|(p, _)| p.clone())
                     .collect();
-                for partition in done {
+                for partition in finished {
                     ends.remove(&partition);
                     consumer.unassign(&partition);
                 }
             }
-            if left == 0 || ends.as_ref().is_some_and(BTreeMap::is_empty) {
+            if remaining == 0 || ends.as_ref().is_some_and(BTreeMap::is_empty) {
                 return Ok(());
             }
         }
     }
 
-    fn has_key(&self, record: &ConsumedRecord) -> bool {
+    /// Returns whether the record has the key of `--key`. True without that flag.
+    fn has_key/*>matches_key_filter*/(&self, record: &ConsumedRecord) -> bool {
         let wanted = self.key.as_deref().map(OsStrExt::as_bytes);
         wanted.is_none() || wanted == record.key.as_deref()
     }
 
-    fn write(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
+    /// Appends the record to `out`, as a line of JSON or by the output template.
+    fn write/*>format_record*/(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
         if self.common.is_json() {
             out.extend_from_slice(json_of(record).to_string().as_bytes());
             out.push(b'\n');
@@ -321,13 +338,15 @@ impl Consume {
     }
 }
 
-/// Until a piece is with whoever reads the output, however slowly. The member stays in its group.
-async fn hand_over(
+/// Waits until the submitted chunk is written, and keeps the member in its group meanwhile. After a
+/// stop signal, waits at most [`LAST_PIECE_WAIT`].
+async fn hand_over/*>wait_for_chunk*/(
     output: &mut Output,
     member: &mut Member,
     stop: &mut Stop,
 ) -> Result<Handed, Failure> {
-    // Usually that takes no time: no heartbeat is begun, and broken off, for each piece.
+    // The write usually completes at once. This first wait avoids starting and cancelling a
+    // heartbeat for each chunk.
     if let Ok(written) = timeout(SLOW_AFTER, output.written()).await {
         return Ok(written.map(|()| Handed::Over)?);
     }

@@ -1,8 +1,9 @@
-//! Where a command gets its TLS settings and its login from.
+//! Resolves the brokers, TLS settings and login of a command.
 //!
-//! Settings that the command line names are used as they are. Settings that are only found, in the user's
-//! configuration directory or on a node, must not give a password to whatever `-b` names. So they are used only for the
-//! brokers that their own file names, or over TLS with a broker that their one authority vouches for.
+//! *Explicit* settings, which the command line names, are used as they are. *Discovered* settings,
+//! from the user's configuration directory or a node's security directory, must not send a password
+//! to whatever `-b` names. So they are used only for the brokers that their own file lists, or over
+//! TLS with a broker whose certificate is from their single trusted authority.
 
 use std::env;
 use std::fs::File;
@@ -18,11 +19,13 @@ use super::address::{KAFKA_PORT, addresses, protocol_of};
 use super::common::Failure;
 use super::owner::Owner;
 
-const HOW: &str = "Give settings with -F client.properties, or one by one with -X KEY=VALUE.";
+/// The hint that explains how to pass client settings.
+const SETTINGS_HINT: &str = "Give settings with -F client.properties, or one by one with -X KEY=VALUE.";
 
+/// The flags `-F` and `-X`, which give TLS and SASL settings.
 #[derive(Args, Clone, Default, Debug)]
-pub(crate) struct Credentials {
-    /// A client.properties with TLS and SASL settings, in Java's or librdkafka's spelling. Without it:
+pub(crate) struct Credentials/*>CredentialArgs*/ {
+    /// A client.properties with TLS and SASL settings, under Java's or librdkafka's names. Default:
     /// ~/.config/corelog/client.properties, or on a node its security directory.
     #[arg(
         short = 'F',
@@ -32,39 +35,50 @@ pub(crate) struct Credentials {
         value_name = "FILE"
     )]
     command_config: Option<PathBuf>,
-    /// One such setting, such as sasl.username=billing or sasl.password.file=FILE. It overrides the file.
-    #[arg(short = 'X', long, value_name = "KEY=VALUE", value_parser = property)]
+    /// One client setting, such as sasl.username=billing or sasl.password.file=FILE. It overrides
+    /// the file.
+    #[arg(short = 'X', long, value_name = "KEY=VALUE", value_parser = parse_property)]
     command_property: Vec<(String, SecretString)>,
 }
 
-/// Which brokers a command asks, and how.
-pub(crate) struct Route {
+/// The bootstrap brokers of a command, and the security settings for connecting to them.
+pub(crate) struct Route/*>ClusterRoute*/ {
+    /// The bootstrap brokers, each as `HOST:PORT`.
     pub addresses: Vec<String>,
+    /// The `client.id` of the settings, if they have one.
     pub client_id: Option<String>,
-    /// The first is used. The others are for a listener that doesn't fit it; see [`Route::connect`].
-    ways: Vec<Security>,
-    /// What an error adds about the origin of the settings.
-    origin: String,
+    /// The security settings to try. The first is preferred; the others are fallbacks for a
+    /// listener that doesn't match it. See [`Route::connect`].
+    ways/*>security_candidates*/: Vec<Security>,
+    /// A sentence for error hints that names where the settings came from.
+    origin/*>origin_hint*/: String,
 }
 
-/// Settings that the command line doesn't name.
-struct Found {
+/// Client settings that were found in a default location, and not named on the command line.
+struct Found/*>DiscoveredSettings*/ {
+    /// The file or security directory that the settings came from.
     path: PathBuf,
+    /// The user as whom their files are read.
     owner: Owner,
-    /// A node has its administrator's password, its own key, or both.
-    choices: Vec<Properties>,
-    is_of_node: bool,
-    /// The node has noted that its own listener has TLS.
-    has_tls: bool,
+    /// The alternative settings, in order of preference. A node has its administrator's password,
+    /// its own key, or both.
+    choices/*>candidates*/: Vec<Properties>,
+    /// Whether the settings came from a node's security directory.
+    is_of_node/*>is_from_node*/: bool,
+    /// Whether the node has recorded that its own listener uses TLS.
+    has_tls/*>listener_has_tls*/: bool,
 }
 
-/// The brokers that a command names, and the port of those that have none.
-pub(crate) struct Brokers<'a> {
+/// The bootstrap brokers of a command, before defaults are applied.
+pub(crate) struct Brokers/*>BootstrapBrokers*/<'a> {
+    /// The addresses from the command line or the environment. May be empty.
     pub given: &'a [String],
-    pub port: u16,
+    /// The port for addresses that have none.
+    pub port/*>default_port*/: u16,
 }
 
-fn property(text: &str) -> Result<(String, SecretString), String> {
+/// Parses the `KEY=VALUE` of `-X`. The value is treated as a secret.
+fn parse_property(text: &str) -> Result<(String, SecretString), String> {
     let (key, value) = text.split_once('=').ok_or("give KEY=VALUE")?;
     Ok((key.trim().to_owned(), value.into()))
 }
@@ -76,24 +90,31 @@ impl From<SecurityError> for Failure {
 }
 
 impl Credentials {
-    pub(crate) fn route(&self, brokers: &Brokers<'_>) -> Result<Route, Failure> {
+    /// Resolves the brokers and security settings from `-F`, or else from a default location, with
+    /// `-X` applied on top.
+    pub(crate) fn route/*>resolve_route*/(&self, brokers: &Brokers<'_>) -> Result<Route, Failure> {
         let file = self.command_config.as_deref();
         if let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) {
             let (properties, owner, origin) = read_named(path)?;
             return self.named(properties, &owner, brokers, origin);
         }
         match Found::look()? {
-            Some(found) => self.found(found, brokers),
+            Some(discovered) => self.found(discovered, brokers),
             None => self.named(
                 Properties::new(),
                 &Owner::default(),
                 brokers,
-                format!("{HOW} {}", Directory::AFTER_JOIN),
+                format!("{SETTINGS_HINT} {}", Directory::AFTER_JOIN),
             ),
         }
     }
 
-    fn named(
+    /// Builds a route that uses `properties` for any broker, with `-X` applied and no fallback.
+    ///
+    /// # Errors
+    /// If the settings or addresses are invalid, or an address's scheme contradicts
+    /// `security.protocol`.
+    fn named/*>route_from_explicit*/(
         &self,
         properties: Properties,
         owner: &Owner,
@@ -102,14 +123,14 @@ impl Credentials {
     ) -> Result<Route, Failure> {
         let mut properties = self.overridden(properties, owner)?;
         let listed = brokers.listed(&properties);
-        if let Some(asked) = protocol_of(&listed) {
-            let written = properties.protocol().map(str::parse::<Protocol>);
-            if let Some(Ok(written)) = written.filter(|written| *written != Ok(asked)) {
-                let why =
-                    format!("the address asks for {asked}, and security.protocol is {written}");
-                return Err(Failure::usage(why));
+        if let Some(requested) = protocol_of(&listed) {
+            let configured = properties.protocol().map(str::parse::<Protocol>);
+            if let Some(Ok(configured)) = configured.filter(|configured| *configured != Ok(requested)) {
+                let message =
+                    format!("the address requires {requested}, but security.protocol is {configured}");
+                return Err(Failure::usage(message));
             }
-            properties.set("security.protocol", asked.to_string());
+            properties.set("security.protocol", requested.to_string());
         }
         let security = security_of(&properties, owner, &origin)?;
         Ok(Route {
@@ -120,74 +141,79 @@ impl Credentials {
         })
     }
 
-    fn found(&self, mut found: Found, brokers: &Brokers<'_>) -> Result<Route, Failure> {
-        let path = found.path.display();
-        let origin = if found.is_of_node {
+    /// Builds a route from discovered settings. Leaves them out if their credentials could reach an
+    /// untrusted broker.
+    fn found/*>route_from_discovered*/(&self, mut discovered: Found, brokers: &Brokers<'_>) -> Result<Route, Failure> {
+        let path = discovered.path.display();
+        let origin = if discovered.is_of_node {
             format!(
                 "The settings are from {path}, and trust only the cluster's authority: with a certificate of your \
-                 own, see docs/tls.md. {HOW}"
+                 own, see docs/tls.md. {SETTINGS_HINT}"
             )
         } else {
-            format!("The settings are from {path}. {HOW}")
+            format!("The settings are from {path}. {SETTINGS_HINT}")
         };
-        let mut first = found.choices.remove(0);
-        // Somebody who names a user wants to be neither the node nor nobody.
-        let names_login = self
+        let mut preferred = discovered.choices.remove(0);
+        // With an explicit login, neither authenticate with the node's key nor fall back to an
+        // anonymous connection.
+        let has_explicit_login = self
             .command_property
             .iter()
             .any(|(key, _)| key.starts_with("sasl."));
-        if names_login && found.is_of_node {
-            first.set("ssl.keystore.location", "");
+        if has_explicit_login && discovered.is_of_node {
+            preferred.set("ssl.keystore.location", "");
         }
-        let has_brokers = first.bootstrap().is_some();
-        let own = Brokers {
+        let has_brokers = preferred.bootstrap().is_some();
+        let configured = Brokers {
             given: &[],
             port: KAFKA_PORT,
         }
-        .listed(&first);
-        let first = self.overridden(first, &found.owner)?;
-        let own = addresses(&own, KAFKA_PORT)?;
-        let listed = brokers.listed(&first);
-        let asked = addresses(&listed, brokers.port)?;
-        let is_own = has_brokers && asked.iter().all(|address| own.contains(address));
-        if is_own && !found.is_of_node {
-            return self.named(first, &found.owner, brokers, origin);
+        .listed(&preferred);
+        let preferred = self.overridden(preferred, &discovered.owner)?;
+        let configured = addresses(&configured, KAFKA_PORT)?;
+        let listed = brokers.listed(&preferred);
+        let requested = addresses(&listed, brokers.port)?;
+        let targets_configured = has_brokers && requested.iter().all(|address| configured.contains(address));
+        if targets_configured && !discovered.is_of_node {
+            return self.named(preferred, &discovered.owner, brokers, origin);
         }
-        // Another authority, or no TLS, would let the found password go elsewhere.
+        // An override that trusts another authority, or turns TLS off, could leak the discovered
+        // password.
         let keeps_trust = self.command_property.iter().all(|(key, _)| {
             key.starts_with("sasl.") || ["client.id", "bootstrap.servers"].contains(&key.as_str())
         });
         let security = if keeps_trust {
-            security_of(&first, &found.owner, &origin)?
+            security_of(&preferred, &discovered.owner, &origin)?
         } else {
             Security::plaintext()
         };
         if !security.tls().is_some_and(|tls| tls.is_pinned()) {
             let mut bare = Properties::new();
             bare.set("bootstrap.servers", listed.join(","));
-            let origin = format!("The settings in {path} were not used for this command. {HOW}");
+            let origin = format!("The settings in {path} were not used for this command. {SETTINGS_HINT}");
             return self.named(bare, &Owner::default(), brokers, origin);
         }
-        let mut ways = vec![security];
-        if !names_login {
-            let others = found
+        let mut candidates = vec![security];
+        if !has_explicit_login {
+            let fallbacks = discovered
                 .choices
                 .iter()
-                .map(|one| security_of(one, &found.owner, &origin));
-            ways.extend(others.flatten());
-            // A listener without TLS at the address of one with TLS is somebody else's.
-            let needs_tls = protocol_of(&listed).is_some() || is_own && found.has_tls;
-            ways.extend((!needs_tls).then(Security::plaintext));
+                .map(|properties| security_of(properties, &discovered.owner, &origin));
+            candidates.extend(fallbacks.flatten());
+            // A plaintext listener at an address that should have TLS belongs to someone else.
+            let needs_tls = protocol_of(&listed).is_some() || targets_configured && discovered.has_tls;
+            candidates.extend((!needs_tls).then(Security::plaintext));
         }
         Ok(Route {
-            addresses: asked,
-            client_id: first.client_id().map(str::to_owned),
-            ways,
+            addresses: requested,
+            client_id: preferred.client_id().map(str::to_owned),
+            ways: candidates,
             origin,
         })
     }
 
-    fn overridden(&self, mut properties: Properties, owner: &Owner) -> Result<Properties, Failure> {
+    /// Returns `properties` with the settings of `-X` applied.
+    fn overridden/*>apply_overrides*/(&self, mut properties: Properties, owner: &Owner) -> Result<Properties, Failure> {
         for (key, value) in &self.command_property {
             let value = value.expose_secret();
             if key == "sasl.password.file" && !value.is_empty() && owner.is_foreign() {
@@ -205,25 +231,27 @@ impl Credentials {
     }
 }
 
-/// The settings of a file that the command line names, with their owner and their origin.
-fn read_named(path: &Path) -> Result<(Properties, Owner, String), Failure> {
+/// Reads a `client.properties` as its owner. Returns the settings, the owner, and a hint that names
+/// the file.
+fn read_named/*>read_settings_file*/(path: &Path) -> Result<(Properties, Owner, String), Failure> {
     let origin = format!("The settings are from {}.", path.display());
     let owner = Owner::of_file(path);
     let properties = owner.act(|| Ok(Properties::read(path)?))?;
     Ok((properties, owner, origin))
 }
 
-/// Reads the files that the settings name, as the owner of the settings.
-fn security_of(properties: &Properties, owner: &Owner, origin: &str) -> Result<Security, Failure> {
-    let told = |failure| Failure {
+/// Builds the TLS and SASL configuration. Reads the files that the settings name as the owner of
+/// the settings.
+fn security_of/*>load_security*/(properties: &Properties, owner: &Owner, origin: &str) -> Result<Security, Failure> {
+    let with_origin = |failure| Failure {
         hint: Some(origin.to_owned()),
         ..failure
     };
     let security =
-        owner.act(|| Security::from_properties(properties).map_err(|error| told(error.into())))?;
+        owner.act(|| Security::from_properties(properties).map_err(|error| with_origin(error.into())))?;
     if owner.is_foreign() && security.login().is_some_and(|login| login.reads_file()) {
-        Err(told(Failure::usage(
-            "root reads no token file with another user's settings: run this as that user",
+        Err(with_origin(Failure::usage(
+            "root does not read a token file that another user's settings name: run this as that user",
         )))
     } else {
         Ok(security)
@@ -231,10 +259,11 @@ fn security_of(properties: &Properties, owner: &Owner, origin: &str) -> Result<S
 }
 
 impl Brokers<'_> {
-    /// Those that were given, else those of the settings, else this host. Settings name only Kafka's listeners.
-    fn listed(&self, properties: &Properties) -> Vec<String> {
-        let written = properties.bootstrap().filter(|_| self.port == KAFKA_PORT);
-        match (self.given, written) {
+    /// Returns the given addresses, else `bootstrap.servers`, else this host. `bootstrap.servers`
+    /// only counts for the Kafka protocol.
+    fn listed/*>with_defaults*/(&self, properties: &Properties) -> Vec<String> {
+        let configured = properties.bootstrap().filter(|_| self.port == KAFKA_PORT);
+        match (self.given, configured) {
             ([], Some(list)) => list.split(',').map(str::to_owned).collect(),
             ([], None) => vec!["127.0.0.1".to_owned()],
             (given, _) => given.to_vec(),
@@ -243,26 +272,28 @@ impl Brokers<'_> {
 }
 
 impl Found {
-    fn look() -> Result<Option<Self>, Failure> {
-        let variable = |name| {
+    /// Searches the user's configuration directory for settings, and then this machine's security
+    /// directory.
+    fn look/*>discover*/() -> Result<Option<Self>, Failure> {
+        let env_path = |name| {
             env::var_os(name)
                 .filter(|value| !value.is_empty())
                 .map(PathBuf::from)
         };
-        let home = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
-        let own = home.map(|home| home.join("corelog/client.properties"));
-        let Some(path) = own.filter(|path| path.exists()) else {
+        let config_dir = env_path("XDG_CONFIG_HOME").or_else(|| Some(env_path("HOME")?.join(".config")));
+        let user_file = config_dir.map(|config_dir| config_dir.join("corelog/client.properties"));
+        let Some(path) = user_file.filter(|path| path.exists()) else {
             let Some(directory) = Directory::of_this_machine() else {
                 return Ok(None);
             };
             let owner =
                 Owner::of_directory(&directory).or(Owner::of_file(&directory.client_properties()));
-            let found = owner.act(|| Self::of_node(&directory))?;
-            let has_login = found.as_ref().is_some_and(|found| found.choices.len() > 1);
+            let settings = owner.act(|| Self::of_node(&directory))?;
+            let has_login = settings.as_ref().is_some_and(|settings| settings.choices.len() > 1);
             if !has_login {
                 owner.warn_of_roots_keys(&directory);
             }
-            return Ok(found.map(|found| Self { owner, ..found }));
+            return Ok(settings.map(|settings| Self { owner, ..settings }));
         };
         let owner = Owner::of_file(&path);
         Ok(Some(Self {
@@ -274,37 +305,41 @@ impl Found {
         }))
     }
 
-    /// Only the owner of a node's files can read its secrets. Others get the authority, and can add a user with `-X`.
-    fn of_node(directory: &Directory) -> Result<Option<Self>, Failure> {
+    /// Builds settings from a node's security directory. Returns `None` if the authority's
+    /// certificate is unreadable.
+    ///
+    /// Only the owner of the files can read the secrets. Other users get just the authority, and
+    /// can add a login with `-X`.
+    fn of_node/*>from_security_directory*/(directory: &Directory) -> Result<Option<Self>, Failure> {
         let is_readable = |path: &Path| File::open(path).is_ok();
         if !is_readable(&directory.authority_certificate()) {
             return Ok(None);
         }
-        let mut choices = Vec::new();
+        let mut candidates = Vec::new();
         if is_readable(&directory.client_properties()) {
-            choices.push(Properties::read(directory.client_properties())?);
+            candidates.push(Properties::read(directory.client_properties())?);
         }
-        let mut by_key = Properties::new();
+        let mut with_node_key = Properties::new();
         if is_readable(&directory.node_key_store()) {
-            by_key.set(
+            with_node_key.set(
                 "ssl.keystore.location",
                 directory.node_key_store().to_string_lossy(),
             );
         }
-        choices.push(by_key);
-        for choice in &mut choices {
-            choice.set(
+        candidates.push(with_node_key);
+        for candidate in &mut candidates {
+            candidate.set(
                 "ssl.truststore.location",
                 directory.authority_certificate().to_string_lossy(),
             );
             if let Some(address) = directory.bootstrap() {
-                choice.set("bootstrap.servers", address);
+                candidate.set("bootstrap.servers", address);
             }
         }
         Ok(Some(Self {
             path: directory.path().to_owned(),
             owner: Owner::default(),
-            choices,
+            choices: candidates,
             is_of_node: true,
             has_tls: directory.address().has_tls,
         }))
@@ -312,8 +347,9 @@ impl Found {
 }
 
 impl Route {
-    /// To a second cluster. Only this file counts, and no address is assumed.
-    pub(crate) fn of_file(path: &Path) -> Result<Self, Failure> {
+    /// Builds the route to a second cluster from this file alone, which must have
+    /// `bootstrap.servers`.
+    pub(crate) fn of_file/*>from_file*/(path: &Path) -> Result<Self, Failure> {
         let (properties, owner, origin) = read_named(path)?;
         if properties.bootstrap().is_none() {
             let path = path.display();
@@ -328,7 +364,8 @@ impl Route {
         Credentials::default().named(properties, &owner, &brokers, origin)
     }
 
-    pub(crate) async fn client(&self, mut options: Options) -> Result<Client, Failure> {
+    /// Connects a Kafka client. A `client.id` in the settings overrides the one in `options`.
+    pub(crate) async fn client/*>connect_client*/(&self, mut options: Options) -> Result<Client, Failure> {
         if let Some(id) = &self.client_id {
             options.client_id.clone_from(id);
         }
@@ -336,9 +373,12 @@ impl Route {
         self.connect(open).await
     }
 
-    /// Tries the first way. A plain listener is then spoken to without credentials. If the administrator's password is
-    /// refused, because it has been changed, the node's key is tried.
-    pub(crate) async fn connect<T, F>(&self, open: impl Fn(Security) -> F) -> Result<T, Failure>
+    /// Calls `open` with the preferred security settings, and after a mismatch once more with a
+    /// fallback.
+    ///
+    /// A plaintext listener is retried without credentials. If the administrator's password is
+    /// refused because it was changed, the node's key is tried.
+    pub(crate) async fn connect/*>connect_with_fallback*/<T, F>(&self, open: impl Fn(Security) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -346,11 +386,11 @@ impl Route {
             Ok(opened) => return Ok(opened),
             Err(error) => error,
         };
-        if let Some(other) = self.instead(error.mismatch()) {
-            match open(other).await {
+        if let Some(fallback) = self.instead(error.mismatch()) {
+            match open(fallback).await {
                 Ok(opened) => return Ok(opened),
-                Err(next) if error.mismatch() == Some(Mismatch::HasNoTls) => {
-                    return Err(self.explained(Failure::of(&next), next.mismatch()));
+                Err(fallback_error) if error.mismatch() == Some(Mismatch::HasNoTls) => {
+                    return Err(self.explained(Failure::of(&fallback_error), fallback_error.mismatch()));
                 }
                 Err(_) => {}
             }
@@ -358,12 +398,13 @@ impl Route {
         Err(self.explained(Failure::of(&error), error.mismatch()))
     }
 
-    pub(crate) fn security(&self) -> Security {
+    /// Returns the security settings to try first.
+    pub(crate) fn security/*>preferred_security*/(&self) -> Security {
         self.ways[0].clone()
     }
 
-    /// The way to try after the first one has met this.
-    pub(crate) fn instead(&self, mismatch: Option<Mismatch>) -> Option<Security> {
+    /// Returns the security settings to try after the preferred ones failed with `mismatch`.
+    pub(crate) fn instead/*>fallback_security*/(&self, mismatch: Option<Mismatch>) -> Option<Security> {
         let needs_tls = match mismatch? {
             Mismatch::HasNoTls => false,
             Mismatch::Credentials
@@ -372,12 +413,12 @@ impl Route {
             | Mismatch::ClientCertificate => true,
             _ => return None,
         };
-        let mut others = self.ways.iter().skip(1);
-        others.find(|way| way.tls().is_some() == needs_tls).cloned()
+        let mut fallbacks = self.ways.iter().skip(1);
+        fallbacks.find(|security| security.tls().is_some() == needs_tls).cloned()
     }
 
-    /// A first connection has failed: adds what to do.
-    pub(crate) fn explained(&self, failure: Failure, mismatch: Option<Mismatch>) -> Failure {
+    /// Adds a hint on what to do to the error of a failed first connection.
+    pub(crate) fn explained/*>with_connect_hint*/(&self, failure: Failure, mismatch: Option<Mismatch>) -> Failure {
         let hint = match (mismatch, failure.hint) {
             (Some(mismatch), _) => format!("{} {}", mismatch.remedy(), self.origin),
             (None, Some(hint)) => hint,
@@ -401,8 +442,9 @@ impl Route {
     }
 }
 
-/// An argument of a command line as it may be kept in a report: without the value of a setting that may be secret.
-pub(crate) fn without_secret(argument: &str) -> String {
+/// Replaces the value of a `sasl.*` or `ssl.*` setting in a command-line argument with `[hidden]`,
+/// so that a report can include the argument.
+pub(crate) fn without_secret/*>redact_argument*/(argument: &str) -> String {
     let start = ["sasl.", "ssl."]
         .iter()
         .filter_map(|start| argument.find(start))
@@ -420,7 +462,7 @@ mod tests {
 
     #[test]
     fn a_report_keeps_no_secret_of_the_command_line() {
-        for (argument, kept) in [
+        for (argument, redacted) in [
             ("sasl.password=a=b", "sasl.password=[hidden]"),
             ("-Xssl.key.password=a", "-Xssl.key.password=[hidden]"),
             (
@@ -429,7 +471,7 @@ mod tests {
             ),
             ("--topic=a", "--topic=a"),
         ] {
-            assert_eq!(without_secret(argument), kept);
+            assert_eq!(without_secret(argument), redacted);
         }
     }
 }

@@ -1,18 +1,22 @@
-//! The input of `corelog produce` as UTF-8 with `\n` as line end, however it was saved.
+//! Converts the input of `produce` to UTF-8 with LF line ends.
 //!
-//! Records are bytes, so the input may be no text at all. Only a byte order mark converts it unasked. Input that
-//! merely looks like another encoding is refused, with the flag for each reading.
+//! Records are bytes, so the input may not be text at all. Without `--encoding`, only a byte order
+//! mark causes a conversion. Input that merely looks like another encoding is refused, and the
+//! error names the flag for each interpretation.
 
 use std::io::{self, Read};
 
 use clap::ValueEnum;
 use corelog_base::{Decoder, Encoding};
 
-const PIECE_BYTES: usize = 64 << 10;
+/// The size of one read from the input.
+const PIECE_BYTES/*>READ_CHUNK_BYTES*/: usize = 64 << 10;
 
-pub(super) const LATIN_1: &str = "it is not UTF-8, and looks like Latin-1 (Notepad calls it ANSI): add \
+/// The error for an input line that looks like Latin-1.
+pub(super) const LATIN_1/*>LATIN_1_MESSAGE*/: &str = "it is not UTF-8, and looks like Latin-1 (Notepad calls it ANSI): add \
     --encoding latin-1 to convert it, or --encoding binary to store the bytes as they are";
 
+/// The values of `produce --encoding`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum InputEncoding {
     /// UTF-8 or binary data; UTF-16 if the input begins with a byte order mark.
@@ -26,46 +30,53 @@ pub(super) enum InputEncoding {
     /// Converted to UTF-8.
     #[value(name = "utf-16be")]
     Utf16Be,
-    /// Every byte is stored as it is, also a byte order mark and the CR of a CRLF.
+    /// Every byte is stored as it is, including a byte order mark and the CR of a CRLF.
     Binary,
 }
 
-/// What ends a record of the input.
+/// The kind of delimiter that ends a record of the input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ending {
-    /// `\n`, for which `\r\n` stands too.
+pub(super) enum Ending/*>RecordDelimiter*/ {
+    /// A line end: LF or CRLF.
     Line,
+    /// Any other delimiter. Line ends are then not converted.
     Other,
 }
 
-pub(super) struct Decoded<R> {
+/// A reader that converts its source to UTF-8, and CRLF to LF if records are lines. With
+/// `--encoding binary`, it converts nothing.
+pub(super) struct Decoded/*>DecodingReader*/<R> {
     source: R,
-    asked: InputEncoding,
-    ending: Ending,
-    /// None before the first bytes are read.
+    asked/*>requested_encoding*/: InputEncoding,
+    ending/*>delimiter*/: Ending,
+    /// The decoder, once the first bytes have determined the encoding.
     decoder: Option<Decoder>,
     line_ends: LineEnds,
-    ready: io::Cursor<Vec<u8>>,
-    /// Told after all that is ready.
-    error: Option<io::Error>,
-    is_over: bool,
+    /// Converted bytes that the caller has not read yet.
+    ready/*>buffered*/: io::Cursor<Vec<u8>>,
+    /// An error to return after the buffered bytes have been read.
+    error/*>pending_error*/: Option<io::Error>,
+    /// Whether the source has ended, or an error has been returned.
+    is_over/*>is_finished*/: bool,
 }
 
-/// Takes the `\r` out of each `\r\n`.
+/// Converts CRLF to LF, also across the boundary between two chunks.
 #[derive(Default)]
-struct LineEnds {
-    /// The last byte was `\r`, and is held back.
-    holds_return: bool,
-    has_lone_return: bool,
+struct LineEnds/*>CrlfConverter*/ {
+    /// Whether the last byte was a CR. It is held back until the next byte is known.
+    holds_return/*>has_pending_cr*/: bool,
+    /// Whether the input so far had a CR followed by a byte other than LF.
+    has_lone_return/*>has_lone_cr*/: bool,
+    /// Whether the input so far had an LF.
     has_line_feed: bool,
 }
 
 impl<R: Read> Decoded<R> {
-    pub(super) fn new(source: R, asked: InputEncoding, ending: Ending) -> Self {
+    pub(super) fn new(source: R, requested: InputEncoding, delimiter: Ending) -> Self {
         Self {
             source,
-            asked,
-            ending,
+            asked: requested,
+            ending: delimiter,
             decoder: None,
             line_ends: LineEnds::default(),
             ready: io::Cursor::default(),
@@ -74,22 +85,23 @@ impl<R: Read> Decoded<R> {
         }
     }
 
-    /// Empty at the end of the input.
-    fn piece(&mut self) -> io::Result<Vec<u8>> {
-        let mut piece = vec![0; PIECE_BYTES];
-        let count = self.source.read(&mut piece)?;
-        piece.truncate(count);
+    /// Reads the next raw bytes from the source. Returns no bytes at the end of the input.
+    fn piece/*>read_chunk*/(&mut self) -> io::Result<Vec<u8>> {
+        let mut chunk = vec![0; PIECE_BYTES];
+        let count = self.source.read(&mut chunk)?;
+        chunk.truncate(count);
         self.is_over = count == 0;
-        Ok(piece)
+        Ok(chunk)
     }
 
-    /// Chooses the decoder by the first bytes, and returns them without their mark.
-    fn begin(&mut self) -> io::Result<(Decoder, Vec<u8>)> {
-        let mut start = Vec::new();
-        while !self.is_over && Encoding::is_part_of_mark(&start) {
-            start.extend(self.piece()?);
+    /// Chooses the decoder by the first bytes, and returns these without their byte order mark.
+    fn begin/*>detect_encoding*/(&mut self) -> io::Result<(Decoder, Vec<u8>)> {
+        let mut prefix = Vec::new();
+        // A pipe may deliver the mark in several reads.
+        while !self.is_over && Encoding::is_part_of_mark(&prefix) {
+            prefix.extend(self.piece()?);
         }
-        let marked = Encoding::of_mark(&start).map_err(wrong)?;
+        let marked = Encoding::of_mark(&prefix).map_err(wrong)?;
         let (encoding, mark_bytes) = marked.unwrap_or(match self.asked {
             InputEncoding::Auto | InputEncoding::Binary => (Encoding::Utf8, 0),
             InputEncoding::Latin1 => (Encoding::Latin1, 0),
@@ -97,7 +109,7 @@ impl<R: Read> Decoded<R> {
             InputEncoding::Utf16Be => (Encoding::Utf16Be, 0),
         });
         if (encoding, mark_bytes, self.ending) == (Encoding::Utf8, 0, Ending::Line)
-            && let Some(guess) = Encoding::of_unmarked_utf16(&start)
+            && let Some(guess) = Encoding::of_unmarked_utf16(&prefix)
         {
             let order = if guess == Encoding::Utf16Le {
                 "le"
@@ -109,16 +121,18 @@ impl<R: Read> Decoded<R> {
                  it, or --encoding binary to store the bytes as they are"
             )));
         }
-        Ok((Decoder::new(encoding), start.split_off(mark_bytes)))
+        Ok((Decoder::new(encoding), prefix.split_off(mark_bytes)))
     }
 
-    fn fill(&mut self) -> io::Result<()> {
-        let (mut decoder, piece) = match self.decoder.take() {
+    /// Reads and converts the next chunk into the buffer. The bytes before an invalid character are
+    /// buffered despite the error.
+    fn fill/*>fill_buffer*/(&mut self) -> io::Result<()> {
+        let (mut decoder, chunk) = match self.decoder.take() {
             Some(decoder) => (decoder, self.piece()?),
             None => self.begin()?,
         };
         let mut text = Vec::new();
-        let mut decoded = decoder.push(&piece, &mut text);
+        let mut decoded = decoder.push(&chunk, &mut text);
         if self.is_over {
             decoded = decoded.and(decoder.finish());
         }
@@ -161,6 +175,7 @@ impl<R: Read> Read for Decoded<R> {
 }
 
 impl LineEnds {
+    /// Returns the next chunk without the CR of each CRLF.
     fn convert(&mut self, text: Vec<u8>) -> Vec<u8> {
         self.has_line_feed = self.has_line_feed || text.contains(&b'\n');
         if !self.holds_return && !text.contains(&b'\r') {
@@ -180,21 +195,22 @@ impl LineEnds {
         out
     }
 
-    /// Whether all of the input was several lines that end with `\r`.
-    fn are_returns(&self) -> bool {
+    /// Returns whether the input so far is several lines that all end with CR alone.
+    fn are_returns/*>has_only_cr_line_ends*/(&self) -> bool {
         self.holds_return && self.has_lone_return && !self.has_line_feed
     }
 }
 
 /// Whether bytes that are not UTF-8 are probably text in Latin-1: no control codes, and at least half ASCII.
-pub(super) fn is_like_latin1(bytes: &[u8]) -> bool {
+pub(super) fn is_like_latin1/*>looks_like_latin1*/(bytes: &[u8]) -> bool {
     let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-    let ascii = bytes.iter().filter(|byte| byte.is_ascii()).count();
-    2 * ascii >= bytes.len() && !bytes.iter().any(is_control)
+    let ascii_count = bytes.iter().filter(|byte| byte.is_ascii()).count();
+    2 * ascii_count >= bytes.len() && !bytes.iter().any(is_control)
 }
 
-fn wrong(why: impl std::fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the text {why}"))
+/// Creates an `InvalidData` error. `reason` continues the sentence "the text …".
+fn wrong/*>invalid_text*/(reason: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the text {reason}"))
 }
 
 #[cfg(test)]
@@ -202,8 +218,8 @@ mod tests {
     use super::InputEncoding::*;
     use super::*;
 
-    /// Gives one byte at a time, as a slow pipe may.
-    struct Slow<'a>(&'a [u8]);
+    /// A reader that returns one byte at a time, as a slow pipe may.
+    struct Slow/*>OneByteReader*/<'a>(&'a [u8]);
 
     impl Read for Slow<'_> {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -211,9 +227,9 @@ mod tests {
         }
     }
 
-    fn read(source: impl Read, asked: InputEncoding, ending: Ending) -> Result<Vec<u8>, String> {
+    fn read(source: impl Read, requested: InputEncoding, ending: Ending) -> Result<Vec<u8>, String> {
         let mut out = Vec::new();
-        let read = Decoded::new(source, asked, ending).read_to_end(&mut out);
+        let read = Decoded::new(source, requested, ending).read_to_end(&mut out);
         read.map(|_| out).map_err(|error| error.to_string())
     }
 
@@ -227,11 +243,11 @@ mod tests {
             (b"\xFC\0\r\0a\0\n\0b\0\n\0", Utf16Le),
             (b"\xFC\ra\r\nb\r\n", Latin1),
         ];
-        for (bytes, asked) in cases {
+        for (bytes, requested) in cases {
             let expected = Ok("ü\ra\nb\n".into());
-            assert_eq!(read(bytes, asked, Ending::Line), expected, "{bytes:?}");
+            assert_eq!(read(bytes, requested, Ending::Line), expected, "{bytes:?}");
             assert_eq!(
-                read(Slow(bytes), asked, Ending::Line),
+                read(Slow(bytes), requested, Ending::Line),
                 expected,
                 "{bytes:?}"
             );
@@ -248,9 +264,9 @@ mod tests {
 
     #[test]
     fn a_refusal_names_the_cause() {
-        let check = |bytes: &[u8], says: &str| {
-            let refused = read(bytes, Auto, Ending::Line).unwrap_err();
-            assert!(refused.contains(says), "{refused}");
+        let check = |bytes: &[u8], expected: &str| {
+            let error = read(bytes, Auto, Ending::Line).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         };
         check(b"a\0\n\0", "--encoding utf-16le");
         check(b"\0a\0\n", "--encoding utf-16be");

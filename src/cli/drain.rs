@@ -1,4 +1,5 @@
-//! `corelog cluster drain`, `undrain` and `remove`.
+//! `corelog cluster drain`, `undrain` and `remove`: set a node's desired state, and watch its
+//! replicas move.
 
 use std::time::Duration;
 
@@ -13,24 +14,24 @@ use super::leaving::{Look, Stage};
 use super::moves::Progress;
 use super::terminal::counted;
 
-/// Between two lines of `--watch`.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Brokers that take longer are said to be silent.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The pause between two polls of `--watch`.
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_secs(2);
+/// How long a poll may take before the brokers are reported as unresponsive.
+const SILENCE_MAX/*>POLL_TIMEOUT*/: Duration = Duration::from_secs(10);
 
 /// Move a node's replicas to other nodes. It stays a member, and gets replicas again after `undrain`.
 #[derive(Args)]
-pub(super) struct Drain {
+pub(super) struct Drain/*>DrainArgs*/ {
     #[command(flatten)]
     node: Node,
-    /// Go on until the node has no partitions any more, and print how far it is.
+    /// Wait until the node has no partitions left, and print the progress.
     #[arg(short, long)]
     watch: bool,
 }
 
 /// Cancel the drain or the removal of a node, so that it gets replicas again.
 #[derive(Args)]
-pub(super) struct Undrain {
+pub(super) struct Undrain/*>UndrainArgs*/ {
     #[command(flatten)]
     node: Node,
 }
@@ -38,16 +39,17 @@ pub(super) struct Undrain {
 /// Move a node's replicas to other nodes, and then remove it from the cluster. Its process can be stopped once it
 /// has left.
 #[derive(Args)]
-pub(super) struct Remove {
+pub(super) struct Remove/*>RemoveNodeArgs*/ {
     #[command(flatten)]
     node: Node,
-    /// Go on until the node has left, and print how far it is.
+    /// Wait until the node has left the cluster, and print the progress.
     #[arg(short, long)]
     watch: bool,
 }
 
+/// The arguments that `cluster drain`, `undrain` and `remove` share.
 #[derive(Args)]
-struct Node {
+struct Node/*>TargetNodeArgs*/ {
     /// The node's id: 'corelog cluster info' shows it.
     #[arg(value_name = "NODE")]
     id: i32,
@@ -62,6 +64,7 @@ impl Drain {
 }
 
 impl Undrain {
+    /// Makes the node active again, and prints a confirmation.
     pub(super) async fn run(self) -> Result<(), Failure> {
         let client = self.node.common.client().await?;
         client
@@ -69,7 +72,7 @@ impl Undrain {
             .await?;
         let id = self.node.id;
         self.node.say(
-            &format!("node {id} takes partitions again"),
+            &format!("node {id} accepts partitions again"),
             json!({ "state": "active" }),
         )
     }
@@ -81,59 +84,63 @@ impl Remove {
     }
 }
 
-/// What is said of a node again and again.
-struct Watch<'a> {
+/// Polls a node that is being drained or removed, and prints its progress.
+struct Watch/*>DrainWatcher*/<'a> {
     node: &'a Node,
-    wish: NodeWish,
+    wish/*>desired_state*/: NodeWish,
     client: Client,
-    /// The most and the fewest partitions that it was seen to have.
-    most: u32,
-    least: u32,
+    /// The highest number of partitions seen on the node, which is shown as the total.
+    most/*>partitions_max*/: u32,
+    /// The lowest number of partitions seen on the node.
+    least/*>partitions_min*/: u32,
     progress: Progress,
-    /// So many looks in a row, nothing left the node.
-    quiet: u32,
-    /// What was said last, and why brokers didn't answer.
-    said: String,
-    noted: String,
+    /// The number of consecutive polls in which no partition was moving off the node.
+    quiet/*>idle_polls*/: u32,
+    /// The status line that was printed last, so that it is not repeated.
+    said/*>last_status*/: String,
+    /// The error that was printed last. Empty after a successful poll.
+    noted/*>last_error*/: String,
 }
 
 impl Watch<'_> {
-    /// Looks until the wish has come true. Brokers that don't answer are a note, and are asked again.
-    async fn follow(mut self) -> Result<(), Failure> {
+    /// Polls until the node has reached the desired state. Retriable errors and timeouts are
+    /// printed, and polling continues.
+    async fn follow/*>run*/(mut self) -> Result<(), Failure> {
         loop {
-            let since = Instant::now();
+            let poll_start = Instant::now();
             match timeout(SILENCE_MAX, self.look()).await {
-                Ok(Ok((stage, how))) => {
+                Ok(Ok((stage, estimate))) => {
                     self.noted.clear();
-                    if self.tell(stage, &how)? {
+                    if self.tell(stage, &estimate)? {
                         return Ok(());
                     }
                 }
                 Ok(Err(error)) if !error.is_retriable() => return Err(error.into()),
                 Ok(Err(error)) => self.note(&error.to_string()),
-                Err(_) => match self.client.trouble().since(since) {
+                Err(_) => match self.client.trouble().since(poll_start) {
                     Some(error) => self.note(&error.to_string()),
-                    None => self.note("no broker answers"),
+                    None => self.note("no broker responds"),
                 },
             }
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// How far the node is, and how fast it goes.
-    async fn look(&mut self) -> Result<(Stage, String), Error> {
+    /// Returns the current stage of the drain, with a text about its speed while partitions are
+    /// moving.
+    async fn look/*>poll*/(&mut self) -> Result<(Stage, String), Error> {
         let id = NodeId(self.node.id);
-        let look = Look::at(&self.client, id).await?;
-        let stage = look.stage(id, self.quiet, self.least);
-        if let Stage::Moves(left) | Stage::Waits(left, _) = stage {
-            self.least = self.least.min(left);
+        let snapshot = Look::at(&self.client, id).await?;
+        let stage = snapshot.stage(id, self.quiet, self.least);
+        if let Stage::Moves(remaining) | Stage::Waits(remaining, _) = stage {
+            self.least = self.least.min(remaining);
         }
-        self.quiet = if look.is_leaving(id) {
+        self.quiet = if snapshot.is_leaving(id) {
             0
         } else {
             self.quiet + 1
         };
-        let how = match stage {
+        let estimate = match stage {
             Stage::Moves(_) => self
                 .progress
                 .look(&self.client, Some(id))
@@ -141,14 +148,17 @@ impl Watch<'_> {
                 .to_string(),
             _ => String::new(),
         };
-        Ok((stage, how))
+        Ok((stage, estimate))
     }
 
-    /// True if there is nothing more to wait for.
-    fn tell(&mut self, stage: Stage, how: &str) -> Result<bool, Failure> {
+    /// Prints the stage if it has changed. Returns whether the drain or removal is complete.
+    ///
+    /// # Errors
+    /// If the node was undrained meanwhile, or printing fails.
+    fn tell/*>report_stage*/(&mut self, stage: Stage, estimate: &str) -> Result<bool, Failure> {
         let node = self.node.id;
         let cancel = format!("cancel with `corelog cluster undrain {node}`");
-        let (text, about) = match stage {
+        let (text, details) = match stage {
             Stage::Gone => {
                 let text = format!("node {node} has left the cluster");
                 self.node.say(&text, json!({ "state": "removed" }))?;
@@ -161,59 +171,62 @@ impl Watch<'_> {
             }
             Stage::Undrained => {
                 return Err(Failure::refused(format!(
-                    "node {node} takes partitions again: somebody has undrained it"
+                    "node {node} accepts partitions again: somebody has undrained it"
                 )));
             }
             Stage::Empty(None) => (
                 format!("node {node} has no partitions any more, and is about to leave"),
                 json!({ "partitions": 0 }),
             ),
-            Stage::Empty(Some(why)) => (
+            Stage::Empty(Some(reason)) => (
                 format!(
-                    "node {node} has no partitions any more, and waits until it may leave: {why}"
+                    "node {node} has no partitions any more, and waits until it may leave: {reason}"
                 ),
-                json!({ "partitions": 0, "waits": why }),
+                json!({ "partitions": 0, "waits": reason }),
             ),
-            Stage::Moves(left) => {
-                self.most = self.most.max(left);
-                let all = counted(self.most as usize, "partition");
+            Stage::Moves(remaining) => {
+                self.most = self.most.max(remaining);
+                let total = counted(self.most as usize, "partition");
                 (
-                    format!("node {node}: {left} of {all} left, {how}; {cancel}"),
-                    json!({ "partitions": left, "progress": how }),
+                    format!("node {node}: {remaining} of {total} left, {estimate}; {cancel}"),
+                    json!({ "partitions": remaining, "progress": estimate }),
                 )
             }
-            Stage::Waits(left, why) => (
+            Stage::Waits(remaining, reason) => (
                 format!(
-                    "node {node}: {} left; {why}; {cancel}",
-                    counted(left as usize, "partition")
+                    "node {node}: {} left; {reason}; {cancel}",
+                    counted(remaining as usize, "partition")
                 ),
-                json!({ "partitions": left, "waits": why }),
+                json!({ "partitions": remaining, "waits": reason }),
             ),
         };
         if text != self.said {
-            self.node.say(&text, about)?;
+            self.node.say(&text, details)?;
             self.said = text;
         }
         Ok(false)
     }
 
-    fn note(&mut self, why: &str) {
-        if self.noted != why {
-            say(&format!("corelog: the watch goes on: {why}"));
-            why.clone_into(&mut self.noted);
+    /// Prints why a poll failed, unless the previous one failed for the same reason.
+    fn note/*>report_poll_error*/(&mut self, reason: &str) {
+        if self.noted != reason {
+            say(&format!("corelog: cannot get the progress, retrying: {reason}"));
+            reason.clone_into(&mut self.noted);
         }
     }
 }
 
 impl Node {
-    async fn ask(self, wish: NodeWish, watches: bool) -> Result<(), Failure> {
+    /// Requests the drain or removal of the node. Then either watches it to the end, or prints how
+    /// many partitions must move.
+    async fn ask/*>request_state*/(self, desired_state: NodeWish, should_watch: bool) -> Result<(), Failure> {
         let node = NodeId(self.id);
         let client = self.common.client().await?;
-        client.set_node(node, wish).await?;
-        if watches {
-            let watch = Watch {
+        client.set_node(node, desired_state).await?;
+        if should_watch {
+            let watcher = Watch {
                 node: &self,
-                wish,
+                wish: desired_state,
                 client,
                 most: 0,
                 least: u32::MAX,
@@ -222,28 +235,29 @@ impl Node {
                 said: String::new(),
                 noted: String::new(),
             };
-            return watch.follow().await;
+            return watcher.follow().await;
         }
         let health = client.health().await?;
         let mut nodes = health.nodes.iter();
-        let holds = nodes.find(|known| known.node == node).map(|n| n.holds);
-        let holds = holds.unwrap_or(0);
-        let more = match holds {
+        let replica_count = nodes.find(|status| status.node == node).map(|n| n.holds);
+        let replica_count = replica_count.unwrap_or(0);
+        let hint = match replica_count {
             0 => "",
-            _ => ": 'corelog cluster moves' shows how far it is",
+            _ => ": 'corelog cluster moves' shows the progress",
         };
         let text = format!(
-            "node {node} gives {} away{more}",
-            counted(holds as usize, "partition")
+            "node {node} is moving {} to other nodes{hint}",
+            counted(replica_count as usize, "partition")
         );
-        self.say(&text, json!({ "partitions": holds }))
+        self.say(&text, json!({ "partitions": replica_count }))
     }
 
-    fn say(&self, text: &str, mut about: serde_json::Value) -> Result<(), Failure> {
+    /// Prints `text`, or with `--format json` one line with `details` and the node's id.
+    fn say/*>print_status*/(&self, text: &str, mut details: serde_json::Value) -> Result<(), Failure> {
         if !self.common.is_json() {
             return print(&format!("{text}\n"));
         }
-        about["node"] = json!(self.id);
-        print(&format!("{about}\n"))
+        details["node"] = json!(self.id);
+        print(&format!("{details}\n"))
     }
 }

@@ -1,19 +1,20 @@
-//! Problems and warnings that nodes have found, as `corelog cluster health` shows them.
+//! Formats the problems and warnings that nodes report, for `corelog cluster health`.
 
 use corelog_client::Finding;
 use serde_json::{Value, json};
 
-/// So many partitions are named beside the first one; the others are counted.
-const OTHERS_MAX: usize = 2;
+/// The number of partitions that a finding names besides its first. The rest are only counted.
+const OTHERS_MAX/*>OTHER_PARTITIONS_MAX*/: usize = 2;
 
-/// Where, why, and the command that ends it. The sentence and the command are those of the first partition.
-pub(super) fn line(finding: &Finding) -> String {
+/// Formats a finding as one line: its node and partitions, its message, and the command that
+/// resolves it. The message and the command refer to the first partition.
+pub(super) fn line/*>format_finding*/(finding: &Finding) -> String {
     let node = finding.node.map(|node| format!("node {node}"));
-    let place: Vec<String> = node.into_iter().chain(partitions(finding)).collect();
-    let mut line = if place.is_empty() {
+    let location: Vec<String> = node.into_iter().chain(partitions(finding)).collect();
+    let mut line = if location.is_empty() {
         finding.message.clone()
     } else {
-        format!("{}: {}", place.join(", "), finding.message)
+        format!("{}: {}", location.join(", "), finding.message)
     };
     if let Some(command) = &finding.command {
         line.push_str(&format!("; run '{command}'"));
@@ -21,7 +22,7 @@ pub(super) fn line(finding: &Finding) -> String {
     line
 }
 
-pub(super) fn documents(findings: &[Finding]) -> Vec<Value> {
+pub(super) fn documents/*>findings_to_json*/(findings: &[Finding]) -> Vec<Value> {
     let document = |finding: &Finding| {
         let partitions = finding.partitions.iter();
         let partitions =
@@ -38,7 +39,9 @@ pub(super) fn documents(findings: &[Finding]) -> Vec<Value> {
     findings.iter().map(document).collect()
 }
 
-fn partitions(finding: &Finding) -> Option<String> {
+/// Names the partitions of a finding, as in `t-0 (also t-1, t-2 and 6 more)`. Returns `None` if it
+/// has none.
+fn partitions/*>format_partitions*/(finding: &Finding) -> Option<String> {
     let names = finding.partitions.iter();
     let mut names = names.map(|(topic, index)| format!("{topic}-{index}"));
     let first = names.next()?;
@@ -57,7 +60,7 @@ mod tests {
     use corelog_base::NodeId;
 
     #[test]
-    fn a_line_says_where_why_and_what_to_run() {
+    fn a_line_says_where_why_and_what_to_run/*>a_line_has_location_message_and_command*/() {
         let mut finding = Finding {
             kind: "k".into(),
             node: None,
@@ -71,7 +74,7 @@ mod tests {
         finding.partitions = (0..4).map(|index| ("t".into(), index)).collect();
         finding.partition_count = 9;
         finding.command = Some("end t 0".into());
-        let told = "node 2, t-0 (also t-1, t-2 and 6 more): why; run 'end t 0'";
-        assert_eq!(line(&finding), told);
+        let expected = "node 2, t-0 (also t-1, t-2 and 6 more): why; run 'end t 0'";
+        assert_eq!(line(&finding), expected);
     }
 }

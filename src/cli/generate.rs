@@ -1,4 +1,4 @@
-//! `corelog generate`.
+//! `corelog generate`: prints configuration for monitoring tools.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,13 +11,14 @@ use super::quantity::parse_duration;
 
 /// Print alerts for Prometheus, or a dashboard for Grafana.
 #[derive(Args)]
-pub(crate) struct Generate {
+pub(crate) struct Generate/*>GenerateArgs*/ {
     #[command(subcommand)]
-    what: What,
+    what/*>command*/: What,
 }
 
+/// The subcommands of `corelog generate`.
 #[derive(Subcommand)]
-enum What {
+enum What/*>GenerateCommand*/ {
     /// Print ten alerting rules, as a file for Prometheus' rule_files.
     #[command(
         after_help = "For example: corelog generate alerts > /etc/prometheus/corelog.rules.yml"
@@ -26,10 +27,11 @@ enum What {
         /// Prometheus' scrape_interval for the nodes. The times in the rules are multiples of it.
         #[arg(long, value_name = "TIME", default_value = "15s", value_parser = parse_interval)]
         scrape_interval: Duration,
-        /// Alert on a group that has the hint lagging_group once a record has waited for it this long.
+        /// Alert when a group has the hint lagging_group, and a record has waited this long to be
+        /// consumed.
         #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
         lag: Duration,
-        /// Where the manual's pages are, for the link in each alert.
+        /// The base URL of the manual, for the link in each alert.
         #[arg(long, value_name = "URL", default_value = "docs")]
         manual: String,
     },
@@ -37,14 +39,16 @@ enum What {
     Grafana,
 }
 
+/// Parses a scrape interval between one second and one hour.
 fn parse_interval(text: &str) -> Result<Duration, String> {
-    let useful = Duration::from_secs(1)..=Duration::from_secs(3600);
-    let interval = Some(parse_duration(text)?).filter(|interval| useful.contains(interval));
+    let allowed = Duration::from_secs(1)..=Duration::from_secs(3600);
+    let interval = Some(parse_duration(text)?).filter(|interval| allowed.contains(interval));
     interval
         .ok_or_else(|| "give a time from 1s to 1h: the metrics change once per second".to_owned())
 }
 
 impl Generate {
+    /// Prints the alerting rules or the dashboard.
     pub(crate) fn run(self) -> ExitCode {
         let text = match self.what {
             What::Alerts {

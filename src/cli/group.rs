@@ -1,4 +1,4 @@
-//! `corelog group`.
+//! `corelog group`: dispatches its subcommands, and implements all but `describe`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -15,18 +15,19 @@ use super::group_details::{Describe, no_such_group, shown};
 use super::group_lags::lags;
 use super::listing::GROUPS;
 use super::selection::Partitions;
-use super::start::{Located, PLACE_HELP, Place, parse_place};
+use super::start::{Located, OFFSET_HELP, Place, parse_offset_arg};
 use super::terminal::{counted, visible};
 
 /// List, describe and delete consumer groups, and reset their offsets.
 #[derive(Args)]
-pub(crate) struct Group {
+pub(crate) struct Group/*>GroupArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog group`.
 #[derive(Subcommand)]
-enum Command {
+enum Command/*>GroupCommand*/ {
     /// List groups, with their lag in records.
     #[command(visible_alias = "ls")]
     List(List),
@@ -44,22 +45,24 @@ enum Command {
     Delete(Delete),
 }
 
+/// The arguments of `corelog group list`.
 #[derive(Args)]
-struct List {
+struct List/*>ListGroupsArgs*/ {
     #[command(flatten)]
     common: Common,
 }
 
+/// The arguments of `corelog group seek`.
 #[derive(Args)]
-#[command(after_help = PLACE_HELP)]
-struct Seek {
-    /// The group, by its id.
+#[command(after_help = OFFSET_HELP)]
+struct Seek/*>SeekGroupArgs*/ {
+    /// The group id.
     #[arg(value_name = "GROUP")]
     group: String,
-    /// Where to: start, end, N, +N after the start, -N before the end, @TIME.
-    #[arg(long, value_name = "PLACE", value_parser = parse_place, allow_hyphen_values = true)]
+    /// The new offset: start, end, N, +N after the start, -N before the end, @TIME.
+    #[arg(long, value_name = "OFFSET", value_parser = parse_offset_arg, allow_hyphen_values = true)]
     to: Place,
-    /// Only these topics; all that the group has offsets of if none is named.
+    /// Only these topics. Default: all topics in which the group has committed offsets.
     #[arg(
         short,
         long,
@@ -77,9 +80,10 @@ struct Seek {
     common: Common,
 }
 
+/// The arguments of `corelog group offset-delete`.
 #[derive(Args)]
-struct OffsetDelete {
-    /// The group, by its id.
+struct OffsetDelete/*>DeleteOffsetsArgs*/ {
+    /// The group id.
     #[arg(value_name = "GROUP")]
     group: String,
     /// The topics whose offsets are deleted.
@@ -101,9 +105,10 @@ struct OffsetDelete {
     common: Common,
 }
 
+/// The arguments of `corelog group delete`.
 #[derive(Args)]
-struct Delete {
-    /// The groups, by their ids.
+struct Delete/*>DeleteGroupsArgs*/ {
+    /// The group ids.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
     /// Only show which groups would be deleted.
@@ -114,6 +119,7 @@ struct Delete {
 }
 
 impl Group {
+    /// Runs the selected `group` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
             Command::List(list) => run(list.run()),
@@ -126,21 +132,23 @@ impl Group {
 }
 
 impl List {
+    /// Prints the groups with their lag. Fails afterwards if the list may be incomplete.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let list = async || client.list_known_groups().await;
-        let ((groups, failed), whole) = GROUPS.ask(&client, list).await?;
+        let ((groups, failed), completeness) = GROUPS.ask(&client, list).await?;
         let lags = lags(&client, &groups).await;
         self.print(groups, &lags)?;
-        let answered = client.known().brokers.len().saturating_sub(failed.len());
+        let responded_count = client.known().brokers.len().saturating_sub(failed.len());
         let failed = failed.into_iter().map(|(broker, error)| {
             let name = format!("broker {} at {}", broker.node, broker.address());
             (name, error)
         });
-        outcomes(answered, &failed.collect::<Vec<_>>(), "ask")?;
-        whole
+        outcomes(responded_count, &failed.collect::<Vec<_>>(), "list the groups of")?;
+        completeness
     }
 
+    /// Prints the groups as a table or as JSON. `lags` has the known lags by group id.
     fn print(&self, groups: Vec<ListedGroup>, lags: &BTreeMap<String, u64>) -> Result<(), Failure> {
         if self.common.is_json() {
             let groups = groups.iter().map(|group| {
@@ -169,32 +177,33 @@ impl List {
 }
 
 impl Seek {
+    /// Commits the new offsets, and prints each partition's offset before and after.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let committed = client.committed(&self.group).await?;
         let partitions = self.partitions(&client, &committed).await?;
-        let places = self
+        let resolved = self
             .to
             .find(&client, &partitions, Isolation::Uncommitted)
             .await?;
-        let moves: Vec<(TopicPartition, Offset)> = places.into_iter().map(within_log).collect();
-        let done = if self.dry {
-            moves.iter().map(|(p, _)| (p.clone(), Ok(()))).collect()
+        let targets: Vec<(TopicPartition, Offset)> = resolved.into_iter().map(within_log).collect();
+        let results = if self.dry {
+            targets.iter().map(|(p, _)| (p.clone(), Ok(()))).collect()
         } else {
-            let asked = client.commit_offsets(&self.group, None, moves.clone());
-            asked.await.map_err(|error| self.explain(&error))?
+            let request = client.commit_offsets(&self.group, None, targets.clone());
+            request.await.map_err(|error| self.explain(&error))?
         };
-        let to: BTreeMap<TopicPartition, Offset> = moves.into_iter().collect();
+        let new_offsets: BTreeMap<TopicPartition, Offset> = targets.into_iter().collect();
         let mut rows = Vec::new();
         let mut values = Vec::new();
         let mut failed = Vec::new();
-        for (partition, outcome) in done {
+        for (partition, outcome) in results {
             if let Err(error) = outcome {
                 failed.push((partition.to_string(), error));
                 continue;
             }
             let before = committed.get(&partition);
-            let after = to.get(&partition);
+            let after = new_offsets.get(&partition);
             rows.push(vec![
                 partition.topic.clone(),
                 partition.partition.to_string(),
@@ -221,7 +230,9 @@ impl Seek {
         outcomes(rows.len(), &failed, "reset the offset of")
     }
 
-    async fn partitions(
+    /// Returns the partitions to reset: the selected ones of `--topics`, or else of the committed
+    /// offsets.
+    async fn partitions/*>select_partitions*/(
         &self,
         client: &Client,
         committed: &BTreeMap<TopicPartition, Offset>,
@@ -231,22 +242,23 @@ impl Seek {
                 .partitions
                 .of_topics(&topics_named(client, &self.topics).await?);
         }
-        let lacks = match self.partitions.choose(committed.keys().cloned().collect()) {
-            Ok(chosen) if !chosen.is_empty() => return Ok(chosen),
+        let missing = match self.partitions.choose(committed.keys().cloned().collect()) {
+            Ok(selected) if !selected.is_empty() => return Ok(selected),
             Ok(_) => "no offsets".to_owned(),
-            Err(index) => format!("no offset in a partition {index}"),
+            Err(index) => format!("no offset for partition {index}"),
         };
         let group = visible(&self.group);
         Err(Failure::usage(format!(
-            "group {group} has {lacks}: name topics with --topics"
+            "group {group} has {missing}: name topics with --topics"
         )))
     }
 
-    fn explain(&self, error: &Error) -> Failure {
+    /// Converts the error of a refused commit, with a hint if the group still has members.
+    fn explain/*>commit_error*/(&self, error: &Error) -> Failure {
         let failure = Failure::of(error);
-        let busy = has_code(error, &["UNKNOWN_MEMBER_ID"]);
+        let has_members = has_code(error, &["UNKNOWN_MEMBER_ID"]);
         Failure {
-            hint: if busy {
+            hint: if has_members {
                 Some(format!(
                     "Group {} has members: stop them first; 'corelog group describe {0}' shows them.",
                     visible(&self.group)
@@ -260,82 +272,85 @@ impl Seek {
 }
 
 impl OffsetDelete {
+    /// Deletes the offsets of the selected partitions, and prints how many there were.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let topics = topics_named(&client, &self.topics).await?;
         let partitions = self.partitions.of_topics(&topics)?;
         let committed = client.committed(&self.group).await?;
-        let deleted = if self.dry {
+        let results = if self.dry {
             partitions.into_iter().map(|p| (p, Ok(()))).collect()
         } else {
             client.delete_offsets(&self.group, partitions).await?
         };
-        let mut done = Vec::new();
+        let mut succeeded = Vec::new();
         let mut failed = Vec::new();
-        let mut count = 0;
-        for (partition, outcome) in deleted {
-            count += usize::from(outcome.is_ok() && committed.contains_key(&partition));
+        let mut deleted_count = 0;
+        for (partition, outcome) in results {
+            deleted_count += usize::from(outcome.is_ok() && committed.contains_key(&partition));
             match outcome {
-                Ok(()) => done.push(partition.to_string()),
+                Ok(()) => succeeded.push(partition.to_string()),
                 Err(error) => failed.push((partition.to_string(), error)),
             }
         }
         let verb = if self.dry { "Would delete" } else { "Deleted" };
         if self.common.is_json() {
-            print_json(&json!(done))?
+            print_json(&json!(succeeded))?
         } else {
-            print(&format!("{verb} {}\n", counted(count, "committed offset")))?
+            print(&format!("{verb} {}\n", counted(deleted_count, "committed offset")))?
         }
-        outcomes(done.len(), &failed, "delete the offset of")
+        outcomes(succeeded.len(), &failed, "delete the offset of")
     }
 }
 
 impl Delete {
+    /// Deletes each group, or with `--dry` checks that it could be deleted.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
-        let mut done = Vec::new();
+        let mut succeeded = Vec::new();
         let mut failed = Vec::new();
         for group in &self.groups {
-            let deleted = if self.dry {
+            let result = if self.dry {
                 Ok(check_deletable(&client, group).await?)
             } else {
                 client.delete_group(group).await
             };
-            match deleted {
-                Ok(()) => done.push(group),
+            match result {
+                Ok(()) => succeeded.push(group),
                 Err(error) => failed.push((group.clone(), error)),
             }
         }
         let verb = if self.dry { "Would delete" } else { "Deleted" };
         if self.common.is_json() {
-            print_json(&json!(done))?
+            print_json(&json!(succeeded))?
         } else {
-            let lines = done
+            let lines = succeeded
                 .iter()
                 .map(|group| format!("{verb} {}\n", visible(group)));
             print(&lines.collect::<String>())?;
         }
-        outcomes(done.len(), &failed, "delete group")
+        outcomes(succeeded.len(), &failed, "delete group")
     }
 }
 
-/// Takes the nearer end for an offset outside the log, as Kafka's tool does.
-fn within_log(place: Located) -> (TopicPartition, Offset) {
-    let offset = place.offset.min(place.end).max(place.start);
-    if let Some(outside) = place.outside() {
-        say(&format!("corelog: warning: {outside}: taking {offset}"));
+/// Moves an offset outside the log to the nearer end, as Kafka's tool does, and prints a warning.
+fn within_log/*>clamp_to_log*/(resolved: Located) -> (TopicPartition, Offset) {
+    let offset = resolved.offset.min(resolved.end).max(resolved.start);
+    if let Some(outside) = resolved.outside() {
+        say(&format!("corelog: warning: {outside}: using {offset}"));
     }
-    (place.partition, offset)
+    (resolved.partition, offset)
 }
 
-/// The protocol has no request that only checks a deletion.
+/// Fails unless the group exists and has no members. The protocol has no request that only checks a
+/// deletion.
 async fn check_deletable(client: &Client, group: &str) -> Result<(), Failure> {
     let described = client.describe_group(group).await?;
     match described.members.len() {
         _ if described.state == "Dead" => Err(no_such_group(&[group])),
         0 => Ok(()),
         count => Err(Failure::refused(format!(
-            "group {} has {}: a group is only deleted without members",
+            "group {} has {}: only a group without members can be deleted",
             visible(group),
             counted(count, "member")
         ))),

@@ -1,4 +1,4 @@
-//! `corelog group describe`.
+//! `corelog group describe`: shows the members, committed offsets and lag of groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,102 +16,116 @@ use super::keyboard::until_quit;
 use super::screen::{REDRAW_EVERY, impatient, redraw};
 use super::terminal::{fields, visible};
 
+/// The arguments of `corelog group describe`.
 #[derive(Args)]
-pub(super) struct Describe {
-    /// The groups, by their ids.
+pub(super) struct Describe/*>DescribeGroupsArgs*/ {
+    /// The group ids.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Go on, and show each change, until you press q or Ctrl-C.
+    /// Keep running and show each change, until you press q or Ctrl-C.
     #[arg(short, long)]
     watch: bool,
     #[command(flatten)]
     common: Common,
 }
 
-/// What one look at the groups has found.
-struct Looked {
+/// The result of describing the groups once, in both output formats.
+struct Looked/*>GroupsReport*/ {
     text: String,
-    value: serde_json::Value,
+    value/*>json*/: serde_json::Value,
+    /// Warnings about committed offsets beyond the end of a log.
     warnings: Vec<String>,
+    /// An error if a group is missing, could not be described, or has an unknown lag.
     outcome: Result<(), Failure>,
 }
 
-/// One partition that a group has to do with.
-pub(super) struct Row {
+/// The offsets of a partition in which a group has a committed offset or an assignment.
+pub(super) struct Row/*>GroupPartitionRow*/ {
     partition: TopicPartition,
     committed: Option<Offset>,
-    start: Option<Offset>,
-    end: Option<Offset>,
+    /// The log start offset, if the leader has reported it.
+    start/*>log_start*/: Option<Offset>,
+    /// The high watermark, if the leader has reported it.
+    end/*>log_end*/: Option<Offset>,
+    /// The id of the member to which the partition is assigned.
     member: Option<String>,
-    /// Its topic was deleted, so it has no lag. For any other partition, a missing end is a lag that is unknown.
-    is_deleted: bool,
-    /// The members only read other topics now.
-    is_left: bool,
+    /// Whether the topic was deleted, so that there is no lag. Otherwise a missing end offset means
+    /// that the lag is unknown.
+    is_deleted/*>is_topic_deleted*/: bool,
+    /// Whether the group's members now read only other topics. The lag then counts as 0.
+    is_left/*>is_topic_abandoned*/: bool,
 }
 
 impl Row {
+    /// Returns the lag in records, or `None` if the log's offsets are unknown.
     fn lag(&self) -> Option<u64> {
-        let records = lag_records(self.committed.map(|at| at.0), self.start?.0..self.end?.0);
+        let records = lag_records(self.committed.map(|offset| offset.0), self.start?.0..self.end?.0);
         Some(if self.is_left { 0 } else { records })
     }
 
-    fn is_unknown(&self) -> bool {
+    /// Returns whether the lag is unknown although the topic exists.
+    fn is_unknown/*>is_lag_unknown*/(&self) -> bool {
         self.lag().is_none() && !self.is_deleted
     }
 
-    fn name(&self) -> String {
+    /// Returns `TOPIC-PARTITION`.
+    fn name/*>partition_name*/(&self) -> String {
         format!("{}-{}", self.partition.topic, self.partition.partition)
     }
 }
 
-async fn positions(
+/// Looks up one offset per partition with ListOffsets. Leaves out the partitions for which that
+/// fails.
+async fn positions/*>fetch_offsets*/(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
-    at: OffsetAt,
+    spec: OffsetAt,
 ) -> BTreeMap<TopicPartition, Offset> {
-    let items = partitions.iter().map(|p| (p.clone(), at)).collect();
-    let found = client.list_offsets(items, Isolation::Uncommitted).await;
-    let known = found.into_iter();
-    known
-        .filter_map(|(partition, found)| Some((partition, found.ok()?.offset?)))
+    let items = partitions.iter().map(|p| (p.clone(), spec)).collect();
+    let results = client.list_offsets(items, Isolation::Uncommitted).await;
+    results
+        .into_iter()
+        .filter_map(|(partition, result)| Some((partition, result.ok()?.offset?)))
         .collect()
 }
 
-/// The partitions that have a leader, and the topics that were deleted. Offline partitions are waited for here, and
-/// not once more with each later request.
-async fn led(
+/// Returns the partitions that have a leader, and the names of deleted topics. Waits for offline
+/// partitions here, so that later requests don't wait again.
+async fn led/*>find_online_partitions*/(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
 ) -> Result<(BTreeSet<TopicPartition>, Vec<String>), Error> {
     let names: BTreeSet<&String> = partitions.iter().map(|p| &p.topic).collect();
     let mut names: Vec<String> = names.into_iter().cloned().collect();
     let mut deleted = Vec::new();
+    // One unknown topic fails the whole lookup, so drop that topic and retry.
     let topics = loop {
         match topics_named(client, &names).await {
             Ok(topics) => break topics,
             Err(error) => {
-                let gone = names.iter().position(|name| error.names(name));
-                let gone = gone.filter(|_| has_code(&error, &["UNKNOWN_TOPIC"]));
-                deleted.push(names.remove(gone.ok_or(error)?));
+                let deleted_index = names.iter().position(|name| error.names(name));
+                let deleted_index = deleted_index.filter(|_| has_code(&error, &["UNKNOWN_TOPIC"]));
+                deleted.push(names.remove(deleted_index.ok_or(error)?));
             }
         }
     };
-    let is_led = |partition: &&TopicPartition| {
+    let has_leader = |partition: &&TopicPartition| {
         let topic = topics.get(&partition.topic);
-        let found = topic.and_then(|topic| topic.partitions.get(&partition.partition));
-        found.is_some_and(|found| found.leader.is_some())
+        let metadata = topic.and_then(|topic| topic.partitions.get(&partition.partition));
+        metadata.is_some_and(|metadata| metadata.leader.is_some())
     };
-    Ok((partitions.iter().filter(is_led).cloned().collect(), deleted))
+    Ok((partitions.iter().filter(has_leader).cloned().collect(), deleted))
 }
 
-async fn rows(client: &Client, group: &str, described: &DescribedGroup) -> Result<Vec<Row>, Error> {
+/// Returns a group's partitions with their committed offsets, members and log offsets.
+async fn rows/*>fetch_rows*/(client: &Client, group: &str, described: &DescribedGroup) -> Result<Vec<Row>, Error> {
     let mut rows = commits(client, group, described).await?;
     add_log_offsets(client, rows.iter_mut().collect()).await?;
     Ok(rows)
 }
 
-/// The rows of a group, with what its coordinator knows.
-pub(super) async fn commits(
+/// Returns a group's partitions with their committed offsets and members, but no log offsets yet.
+pub(super) async fn commits/*>fetch_committed_rows*/(
     client: &Client,
     group: &str,
     described: &DescribedGroup,
@@ -120,31 +134,31 @@ pub(super) async fn commits(
         "share" => client.share_starts(group).await?,
         _ => client.committed(group).await?,
     };
-    let mut holders: BTreeMap<TopicPartition, String> = BTreeMap::new();
+    let mut assignees: BTreeMap<TopicPartition, String> = BTreeMap::new();
     for member in &described.members {
         let assigned = member.assigned.iter();
-        holders.extend(assigned.map(|partition| (partition.clone(), member.id.clone())));
+        assignees.extend(assigned.map(|partition| (partition.clone(), member.id.clone())));
     }
-    let all: BTreeSet<TopicPartition> = committed.keys().chain(holders.keys()).cloned().collect();
-    let read: BTreeSet<&str> = holders.keys().map(|held| held.topic.as_str()).collect();
-    let rows = all.into_iter().map(|partition| Row {
+    let partitions: BTreeSet<TopicPartition> = committed.keys().chain(assignees.keys()).cloned().collect();
+    let assigned_topics: BTreeSet<&str> = assignees.keys().map(|assigned| assigned.topic.as_str()).collect();
+    let rows = partitions.into_iter().map(|partition| Row {
         committed: committed.get(&partition).copied(),
         start: None,
         end: None,
-        member: holders.get(&partition).cloned(),
+        member: assignees.get(&partition).cloned(),
         is_deleted: false,
-        is_left: has_left_topic(&partition.topic, &read),
+        is_left: has_left_topic(&partition.topic, &assigned_topics),
         partition,
     });
     Ok(rows.collect())
 }
 
-/// Asks the leaders, once for the rows of any number of groups.
+/// Fetches and fills in the log start and end offsets. The rows may belong to any number of groups.
 pub(super) async fn add_log_offsets(client: &Client, rows: Vec<&mut Row>) -> Result<(), Error> {
-    let all = rows.iter().map(|row| row.partition.clone()).collect();
-    let (led, deleted) = led(client, &all).await?;
-    let starts = positions(client, &led, OffsetAt::Earliest).await;
-    let ends = positions(client, &led, OffsetAt::Latest).await;
+    let partitions = rows.iter().map(|row| row.partition.clone()).collect();
+    let (online, deleted) = led(client, &partitions).await?;
+    let starts = positions(client, &online, OffsetAt::Earliest).await;
+    let ends = positions(client, &online, OffsetAt::Latest).await;
     for row in rows {
         row.start = starts.get(&row.partition).copied();
         row.end = ends.get(&row.partition).copied();
@@ -153,50 +167,54 @@ pub(super) async fn add_log_offsets(client: &Client, rows: Vec<&mut Row>) -> Res
     Ok(())
 }
 
-pub(super) fn shown<T: std::fmt::Display>(value: Option<T>) -> String {
+/// Formats a value for a table cell, or `-` if there is none.
+pub(super) fn shown/*>display_or_dash*/<T: std::fmt::Display>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 impl Describe {
+    /// Prints the groups once, or continuously with `--watch`.
     pub(super) async fn run(self) -> Result<(), Failure> {
         if self.watch {
             return until_quit(self.follow()).await;
         }
-        let looked = self.look(&self.common.client().await?).await;
-        looked.warnings.iter().for_each(|warning| say(warning));
+        let report = self.look(&self.common.client().await?).await;
+        report.warnings.iter().for_each(|warning| say(warning));
         if self.common.is_json() {
-            print_json(&looked.value)?
+            print_json(&report.value)?
         } else {
-            print(&looked.text)?
+            print(&report.text)?
         }
-        looked.outcome
+        report.outcome
     }
 
-    /// A failure is shown as a change, and ends nothing. JSON is one line per change.
-    async fn follow(self) -> Result<(), Failure> {
+    /// Polls the groups, and prints each change. A failed poll is shown as a change, and does not
+    /// end the command. JSON is one line per change.
+    async fn follow/*>watch_groups*/(self) -> Result<(), Failure> {
         let client = self.common.client_with(impatient()).await?;
-        let mut last = None;
+        let mut last_text = None;
         loop {
-            let looked = self.look(&client).await;
-            let mut notes = looked.warnings;
-            let failure = looked.outcome.err();
+            let report = self.look(&client).await;
+            let mut notes = report.warnings;
+            let failure = report.outcome.err();
             notes.extend(failure.map(|failure| format!("corelog: {}", failure.message)));
             let notes_text: String = notes.iter().map(|note| visible(note) + "\n").collect();
-            let text = looked.text + &notes_text;
-            if last.as_ref() != Some(&text) {
+            let text = report.text + &notes_text;
+            if last_text.as_ref() != Some(&text) {
                 if self.common.is_json() {
                     notes.iter().for_each(|note| say(note));
-                    print(&format!("{}\n", looked.value))?;
+                    print(&format!("{}\n", report.value))?;
                 } else {
                     redraw(&text)?;
                 }
-                last = Some(text);
+                last_text = Some(text);
             }
             tokio::time::sleep(REDRAW_EVERY).await;
         }
     }
 
-    async fn look(&self, client: &Client) -> Looked {
+    /// Describes each group, and collects the output, warnings and errors.
+    async fn look/*>build_report*/(&self, client: &Client) -> Looked {
         let mut warnings = Vec::new();
         let mut texts = Vec::new();
         let mut values = Vec::new();
@@ -205,18 +223,19 @@ impl Describe {
         let mut offline = BTreeSet::new();
         for group in &self.groups {
             let described = client.describe_group(group).await;
-            if described.as_ref().is_ok_and(|found| found.state == "Dead") {
+            // Brokers report a group that does not exist as `Dead`.
+            if described.as_ref().is_ok_and(|description| description.state == "Dead") {
                 missing.push(group.as_str());
                 continue;
             }
-            let found = match described {
+            let result = match described {
                 Ok(described) => {
                     let rows = rows(client, group, &described).await;
                     rows.map(|rows| (described, rows))
                 }
                 Err(error) => Err(error),
             };
-            match found {
+            match result {
                 Ok((described, rows)) => {
                     warnings.extend(rows.iter().filter_map(|row| warning(group, row)));
                     offline.extend(rows.iter().filter(|row| row.is_unknown()).map(Row::name));
@@ -226,7 +245,7 @@ impl Describe {
                 Err(error) => failed.push((group.clone(), error)),
             }
         }
-        let rest = match (missing.is_empty(), texts.is_empty()) {
+        let completeness = match (missing.is_empty(), texts.is_empty()) {
             (true, _) => despite_offline("the lag is unknown", &Vec::from_iter(offline)),
             (false, true) => Err(no_such_group(&missing)),
             (false, false) => Err(Failure {
@@ -238,11 +257,12 @@ impl Describe {
             text: texts.join("\n"),
             value: json!(values),
             warnings,
-            outcome: outcomes(texts.len(), &failed, "describe group").and(rest),
+            outcome: outcomes(texts.len(), &failed, "describe group").and(completeness),
         }
     }
 }
 
+/// Creates the error for groups that don't exist.
 pub(super) fn no_such_group(groups: &[&str]) -> Failure {
     Failure {
         hint: Some("'corelog group list' shows the groups.".to_owned()),
@@ -250,8 +270,9 @@ pub(super) fn no_such_group(groups: &[&str]) -> Failure {
     }
 }
 
-/// A lag of 0 would hide that a group has committed an offset that doesn't exist.
-fn warning(group: &str, row: &Row) -> Option<String> {
+/// Returns a warning if the committed offset is beyond the end of the log. A lag of 0 would hide
+/// that.
+fn warning/*>commit_beyond_end_warning*/(group: &str, row: &Row) -> Option<String> {
     let committed = row.committed?;
     let end = row.end?;
     (committed > end).then(|| {
@@ -262,14 +283,15 @@ fn warning(group: &str, row: &Row) -> Option<String> {
     })
 }
 
-/// None if the lag of one partition is unknown.
-pub(super) fn lag(rows: &[Row]) -> Option<u64> {
+/// Returns the sum of the partitions' lags, or `None` if one of them is unknown.
+pub(super) fn lag/*>total_lag*/(rows: &[Row]) -> Option<u64> {
     let is_known = !rows.iter().any(Row::is_unknown);
     is_known.then(|| rows.iter().filter_map(Row::lag).sum())
 }
 
-fn text(group: &str, described: &DescribedGroup, rows: &[Row]) -> String {
-    let head = [
+/// Formats a group as a summary, a table of partitions and a table of members.
+fn text/*>format_group*/(group: &str, described: &DescribedGroup, rows: &[Row]) -> String {
+    let header = [
         ("GROUP", group.to_owned()),
         ("TYPE", described.kind.to_owned()),
         ("STATE", described.state.clone()),
@@ -278,7 +300,7 @@ fn text(group: &str, described: &DescribedGroup, rows: &[Row]) -> String {
         ("MEMBERS", described.members.len().to_string()),
         ("TOTAL-LAG", shown(lag(rows))),
     ];
-    let mut text = fields(&head);
+    let mut text = fields(&header);
     let cells = rows.iter().map(|row| {
         vec![
             row.partition.topic.clone(),
@@ -292,7 +314,7 @@ fn text(group: &str, described: &DescribedGroup, rows: &[Row]) -> String {
     });
     let cells: Vec<Vec<String>> = cells.collect();
     if !cells.is_empty() {
-        let head = [
+        let header = [
             "TOPIC",
             "PARTITION",
             "COMMITTED",
@@ -301,7 +323,7 @@ fn text(group: &str, described: &DescribedGroup, rows: &[Row]) -> String {
             "LAG",
             "MEMBER",
         ];
-        text += &format!("\n{}", table(&head, &cells));
+        text += &format!("\n{}", table(&header, &cells));
     }
     let members = described.members.iter().map(|member| {
         vec![
@@ -314,13 +336,13 @@ fn text(group: &str, described: &DescribedGroup, rows: &[Row]) -> String {
     });
     let members: Vec<Vec<String>> = members.collect();
     if !members.is_empty() {
-        let head = ["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"];
-        text += &format!("\n{}", table(&head, &members));
+        let header = ["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"];
+        text += &format!("\n{}", table(&header, &members));
     }
     text
 }
 
-fn value(group: &str, described: &DescribedGroup, rows: &[Row]) -> serde_json::Value {
+fn value/*>group_to_json*/(group: &str, described: &DescribedGroup, rows: &[Row]) -> serde_json::Value {
     let partitions = rows.iter().map(|row| {
         json!({
             "topic": row.partition.topic,

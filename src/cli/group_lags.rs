@@ -1,4 +1,5 @@
-//! The lag of many groups at once, for `corelog group list`. It asks only what Apache Kafka answers too.
+//! Computes the lag of many groups at once, for `corelog group list`. It uses only requests that
+//! Apache Kafka supports too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,40 +10,42 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::group_details::{Row, add_log_offsets, commits, lag};
 
-/// Groups whose offsets are asked for at a time.
-const ASKED_MAX: usize = 32;
-/// For the groups' offsets, and again for the partitions' ends.
-const ANSWERS_WAIT: Duration = Duration::from_secs(10);
+/// The number of groups whose offsets are requested concurrently.
+const ASKED_MAX/*>CONCURRENT_GROUPS_MAX*/: usize = 32;
+/// The time limit for fetching all committed offsets, and again for fetching the log offsets.
+const ANSWERS_WAIT/*>OFFSETS_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// By group id. A group is missing if it has no partitions, or if a part of its lag is not known.
-pub(super) async fn lags(client: &Client, groups: &[ListedGroup]) -> BTreeMap<String, u64> {
+/// Returns the total lag by group id. A group is missing if it has no partitions, or if a part of
+/// its lag is unknown.
+pub(super) async fn lags/*>fetch_group_lags*/(client: &Client, groups: &[ListedGroup]) -> BTreeMap<String, u64> {
     let mut groups = committed(client, groups).await;
-    let all: Vec<&mut Row> = groups.iter_mut().flat_map(|(_, rows)| rows).collect();
-    if !all.is_empty() {
-        // After a failure, the rows have no ends.
-        drop(timeout(ANSWERS_WAIT, add_log_offsets(client, all)).await);
+    let all_rows: Vec<&mut Row> = groups.iter_mut().flat_map(|(_, rows)| rows).collect();
+    if !all_rows.is_empty() {
+        // After a failure the rows have no end offsets, so their lag stays unknown.
+        drop(timeout(ANSWERS_WAIT, add_log_offsets(client, all_rows)).await);
     }
-    let known = |(id, rows): (String, Vec<Row>)| Some((id, lag(&rows)?));
-    groups.into_iter().filter_map(known).collect()
+    let known_lag = |(id, rows): (String, Vec<Row>)| Some((id, lag(&rows)?));
+    groups.into_iter().filter_map(known_lag).collect()
 }
 
-/// Of the groups that have partitions, and whose coordinators tell them in time.
-async fn committed(client: &Client, groups: &[ListedGroup]) -> Vec<(String, Vec<Row>)> {
-    let mut found = Vec::new();
-    let until = Instant::now() + ANSWERS_WAIT;
-    for some in groups.chunks(ASKED_MAX) {
-        let mut asked = JoinSet::new();
-        for group in some {
+/// Returns the id and committed offsets of each group that has partitions, and whose coordinator
+/// responds in time.
+async fn committed/*>fetch_committed_by_group*/(client: &Client, groups: &[ListedGroup]) -> Vec<(String, Vec<Row>)> {
+    let mut rows_by_group = Vec::new();
+    let deadline = Instant::now() + ANSWERS_WAIT;
+    for chunk in groups.chunks(ASKED_MAX) {
+        let mut requests = JoinSet::new();
+        for group in chunk {
             let client = client.clone();
             let id = group.id.clone();
-            asked.spawn(timeout_at(until, async move {
+            requests.spawn(timeout_at(deadline, async move {
                 let described = client.describe_group(&id).await.ok()?;
                 let rows = commits(&client, &id, &described).await.ok()?;
                 Some((id, rows))
             }));
         }
-        found.extend(asked.join_all().await.into_iter().flatten().flatten());
+        rows_by_group.extend(requests.join_all().await.into_iter().flatten().flatten());
     }
-    found.retain(|(_, rows)| !rows.is_empty());
-    found
+    rows_by_group.retain(|(_, rows)| !rows.is_empty());
+    rows_by_group
 }

@@ -1,4 +1,4 @@
-//! `corelog cluster health`.
+//! `corelog cluster health`: reports whether the cluster is healthy, and if not, why.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -15,20 +15,21 @@ use super::hints::Hints;
 use super::screen::impatient;
 use super::start::now;
 
-/// Between two looks of `--watch`.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// So many partitions are named for one reason; the others are counted.
-const NAMED_MAX: usize = 3;
+/// The pause between two polls of `--watch`.
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_secs(1);
+/// The number of partitions that one message names. The rest are only counted.
+const NAMED_MAX/*>LISTED_NAMES_MAX*/: usize = 3;
 /// The kind of the problem that keeps all replicas of a node out of sync.
 const DISK_FULL: &str = "disk_full";
 
-/// Say whether every partition takes writes and has all its replicas in sync, and no node has a problem: exit code 0 if so, 1 if not, 3 if
-/// no broker was reached. Warnings and hints don't change the exit code.
+/// Check that every partition accepts writes and has all its replicas in sync, and that no node has
+/// a problem. Exits with 0 if so, 1 if not, and 3 if no broker was reached. Warnings and hints
+/// don't change the exit code.
 #[derive(Args)]
-pub(super) struct Health {
+pub(super) struct Health/*>HealthArgs*/ {
     #[command(flatten)]
     common: Common,
-    /// Go on, and print each change, until interrupted.
+    /// Keep running and print each change, until interrupted.
     #[arg(short, long)]
     watch: bool,
 }
@@ -38,7 +39,9 @@ impl Health {
         run(self.tell())
     }
 
-    async fn tell(self) -> Result<(), Failure> {
+    /// Prints the health report, and fails if the cluster is unhealthy. With `--watch`, keeps
+    /// polling instead.
+    async fn tell/*>check_health*/(self) -> Result<(), Failure> {
         if self.watch {
             return self.follow().await;
         }
@@ -49,7 +52,7 @@ impl Health {
         if health.is_healthy() {
             Ok(())
         } else {
-            // What is wrong was printed already.
+            // The report above has the reasons.
             Err(Failure {
                 code: EXIT_REFUSED,
                 message: String::new(),
@@ -58,47 +61,49 @@ impl Health {
         }
     }
 
-    /// Prints each change. Brokers that don't answer are one, too.
-    async fn follow(self) -> Result<(), Failure> {
+    /// Polls the health, and prints each change. Losing contact with the brokers counts as a
+    /// change.
+    async fn follow/*>watch_health*/(self) -> Result<(), Failure> {
         let client = self.common.client_with(impatient()).await?;
-        let mut last = None;
+        let mut last_state = None;
         loop {
-            let looked = client.health().await;
-            let hints = if looked.is_ok() {
+            let result = client.health().await;
+            let hints = if result.is_ok() {
                 Hints::of(&client).await
             } else {
                 Hints::default()
             };
-            // How long something lasts changes with every look.
-            let lasting = looked
+            // Compare without durations, which change with every poll.
+            let state = result
                 .as_ref()
                 .map(|health| (reasons(health, None), warnings(health)));
-            let lasting = (lasting.map_err(drop), hints);
-            if last.as_ref() != Some(&lasting) {
-                let told = match looked {
-                    Ok(health) => self.told(&client, &health, &lasting.1).await,
+            let state = (state.map_err(drop), hints);
+            if last_state.as_ref() != Some(&state) {
+                let report = match result {
+                    Ok(health) => self.told(&client, &health, &state.1).await,
                     Err(error) => Ok(self.unknown(&error.to_string())),
                 };
-                // If they fall silent in between, the next look says so.
-                if let Ok(told) = told {
-                    print(&told)?;
-                    last = Some(lasting);
+                // If the brokers stopped responding in between, the next poll reports it.
+                if let Ok(report) = report {
+                    print(&report)?;
+                    last_state = Some(state);
                 }
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Nobody says how the cluster is.
-    fn unknown(&self, why: &str) -> String {
+    /// Formats the report for a poll that failed.
+    fn unknown/*>format_unknown*/(&self, reason: &str) -> String {
         if self.common.is_json() {
-            format!("{}\n", json!({ "healthy": false, "reasons": [why] }))
+            format!("{}\n", json!({ "healthy": false, "reasons": [reason] }))
         } else {
-            format!("not known\n  {why}\n")
+            format!("not known\n  {reason}\n")
         }
     }
 
-    async fn told(
+    /// Formats the health, warnings and hints as text or as JSON.
+    async fn told/*>format_report*/(
         &self,
         client: &Client,
         health: &ClusterHealth,
@@ -123,7 +128,8 @@ impl Health {
     }
 }
 
-async fn healthy(client: &Client, health: &ClusterHealth) -> Result<String, Failure> {
+/// Formats the line for a healthy cluster: its numbers of nodes, partitions and replicas.
+async fn healthy/*>format_healthy_summary*/(client: &Client, health: &ClusterHealth) -> Result<String, Failure> {
     let metadata = client.metadata(corelog_client::TopicFilter::All).await?;
     let partitions = metadata.topics.values().flat_map(|t| t.partitions.values());
     let factors: BTreeSet<usize> = partitions
@@ -132,16 +138,16 @@ async fn healthy(client: &Client, health: &ClusterHealth) -> Result<String, Fail
     let replicas = match (factors.first(), factors.last()) {
         (None, _) | (_, None) => String::new(),
         (Some(1), Some(1)) => ", each with 1 replica".to_owned(),
-        (Some(least), Some(most)) if least == most => {
-            format!(", all with {most} replicas in sync")
+        (Some(min), Some(max)) if min == max => {
+            format!(", all with {max} replicas in sync")
         }
-        (Some(least), Some(most)) => format!(", with {least} to {most} replicas, all in sync"),
+        (Some(min), Some(max)) => format!(", with {min} to {max} replicas, all in sync"),
     };
     let nodes = health.nodes.len();
     let partitions = health.partitions;
-    let plural = |count: usize, one: &str| match count {
-        1 => format!("1 {one}"),
-        count => format!("{count} {one}s"),
+    let plural = |count: usize, noun: &str| match count {
+        1 => format!("1 {noun}"),
+        count => format!("{count} {noun}s"),
     };
     Ok(format!(
         "healthy: {}, {}{replicas}\n",
@@ -150,7 +156,7 @@ async fn healthy(client: &Client, health: &ClusterHealth) -> Result<String, Fail
     ))
 }
 
-fn document(health: &ClusterHealth, reasons: &[String]) -> Value {
+fn document/*>health_to_json*/(health: &ClusterHealth, reasons: &[String]) -> Value {
     let nodes = health.nodes.iter().map(|node| {
         json!({
             "id": node.node.0,
@@ -173,47 +179,49 @@ fn document(health: &ClusterHealth, reasons: &[String]) -> Value {
     })
 }
 
-fn warnings(health: &ClusterHealth) -> String {
+/// Formats one line per warning.
+fn warnings/*>format_warnings*/(health: &ClusterHealth) -> String {
     let lines = health.warnings.iter().map(line);
     lines.map(|line| format!("warning: {line}\n")).collect()
 }
 
 /// A partition in which a node is out of sync, and since when.
-type Lack<'p> = (&'p LackingPartition, Option<TimestampMs>);
+type Lack/*>OutOfSyncSince*/<'p> = (&'p LackingPartition, Option<TimestampMs>);
 
-/// What is wrong: a sentence for each problem that was found, for each node that is lost, for each that lacks records, and for
-/// offline partitions. With the time, since when.
-fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
+/// Returns why the cluster is unhealthy: one sentence per problem, unreachable node and out-of-sync
+/// node, and for offline and under-replicated partitions. With `now`, the sentences include
+/// durations.
+fn reasons/*>unhealthy_reasons*/(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
     let mut reasons: Vec<String> = health.problems.iter().map(line).collect();
-    let lost = health.nodes.iter().filter(|node| !node.is_reachable);
-    for node in lost {
+    let unreachable = health.nodes.iter().filter(|node| !node.is_reachable);
+    for node in unreachable {
         let since = since(node.since, now);
         let id = node.node;
         let replicas = node.holds;
         reasons.push(format!(
-            "node {id} cannot be reached{since}; {replicas} replicas are there"
+            "node {id} cannot be reached{since}; it has {replicas} replicas"
         ));
     }
-    // By node, and by whether it has lost something.
-    let mut behind: BTreeMap<(i32, bool), Vec<Lack<'_>>> = BTreeMap::new();
+    // Grouped by node id, and by whether the replica has lost its state.
+    let mut out_of_sync: BTreeMap<(i32, bool), Vec<Lack<'_>>> = BTreeMap::new();
     for partition in &health.lacking {
         for replica in &partition.behind {
-            let is_lost =
+            let is_unreachable =
                 |node: &corelog_client::NodeHealth| node.node == replica.node && !node.is_reachable;
-            if !health.nodes.iter().any(is_lost) && !is_explained(health, partition, replica.node) {
-                let kind = (replica.node.0, replica.has_forgotten);
-                behind
-                    .entry(kind)
+            if !health.nodes.iter().any(is_unreachable) && !is_explained(health, partition, replica.node) {
+                let key = (replica.node.0, replica.has_forgotten);
+                out_of_sync
+                    .entry(key)
                     .or_default()
                     .push((partition, replica.since));
             }
         }
     }
-    for ((node, has_forgotten), partitions) in behind {
+    for ((node, has_lost_state), partitions) in out_of_sync {
         let names = named(partitions.iter().map(|(partition, _)| *partition), 0);
-        let first = partitions.iter().filter_map(|(_, since)| *since).min();
-        let since = since(first, now);
-        reasons.push(if has_forgotten {
+        let earliest = partitions.iter().filter_map(|(_, since)| *since).min();
+        let since = since(earliest, now);
+        reasons.push(if has_lost_state {
             format!("node {node} has lost its state of {names}{since}")
         } else {
             format!("node {node} is out of sync in {names}{since}")
@@ -228,53 +236,59 @@ fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
             count => format!("{count} partitions are offline: {names}"),
         });
     }
-    // All of their replicas are in sync, but others are still being built.
-    let few = |p: &&LackingPartition| p.leader.is_some() && p.behind.is_empty();
-    let few = named(health.lacking.iter().filter(few), 0);
-    if !few.is_empty() {
+    // In these partitions all replicas are in sync, but new ones are still being built.
+    let awaits_replicas = |p: &&LackingPartition| p.leader.is_some() && p.behind.is_empty();
+    let growing = named(health.lacking.iter().filter(awaits_replicas), 0);
+    if !growing.is_empty() {
         reasons.push(format!(
-            "under-replicated until new replicas have caught up: {few}"
+            "under-replicated until new replicas have caught up: {growing}"
         ));
     }
-    // Brokers name only the first that lack something.
-    let told = health.lacking.iter();
-    let told = told.filter(|p| !p.behind.is_empty() || p.leader.is_some());
-    if told.count() < health.under_replicated as usize {
+    // Brokers list only a limited number of unhealthy partitions.
+    let listed = health.lacking.iter();
+    let listed = listed.filter(|p| !p.behind.is_empty() || p.leader.is_some());
+    if listed.count() < health.under_replicated as usize {
         let count = health.under_replicated;
-        reasons.push(format!("under-replicated partitions in all: {count}"));
+        reasons.push(format!("under-replicated partitions in total: {count}"));
     }
     reasons
 }
 
-/// Whether a problem says already why a node's replica of this partition is out of sync.
-fn is_explained(health: &ClusterHealth, lacking: &LackingPartition, node: NodeId) -> bool {
-    let is_it =
-        |(topic, index): &(String, i32)| (topic, *index) == (&lacking.topic, lacking.partition);
+/// Returns whether a reported problem already explains why the node's replica of this partition is
+/// out of sync.
+fn is_explained/*>is_explained_by_problem*/(health: &ClusterHealth, unhealthy: &LackingPartition, node: NodeId) -> bool {
+    let is_same_partition =
+        |(topic, index): &(String, i32)| (topic, *index) == (&unhealthy.topic, unhealthy.partition);
     let mut problems = health.problems.iter().filter(|p| p.node == Some(node));
-    problems.any(|problem| problem.kind == DISK_FULL || problem.partitions.iter().any(is_it))
+    problems.any(|problem| problem.kind == DISK_FULL || problem.partitions.iter().any(is_same_partition))
 }
 
-/// The first partitions by name, and how many more there are; `count` is of all, if that is known.
-fn named<'p>(partitions: impl Iterator<Item = &'p LackingPartition>, count: usize) -> String {
-    let all = partitions.map(|partition| format!("{}-{}", partition.topic, partition.partition));
-    first_named(&all.collect::<Vec<_>>(), count)
+/// Lists the first few partitions by name, and counts the rest. `total` is the full count, or 0 if
+/// unknown.
+fn named/*>abbreviate_partitions*/<'p>(partitions: impl Iterator<Item = &'p LackingPartition>, total: usize) -> String {
+    let names = partitions.map(|partition| format!("{}-{}", partition.topic, partition.partition));
+    first_named(&names.collect::<Vec<_>>(), total)
 }
 
-/// The first names, and how many more there are; `count` is of all, if that is known.
-pub(super) fn first_named(all: &[String], count: usize) -> String {
-    let first = &all[..all.len().min(NAMED_MAX)];
-    match (first, all.len().max(count) - first.len()) {
+/// Joins the first few names and counts the rest, as in `a, b, c and 2 more`. `total` is the full
+/// count if `names` is incomplete, or else 0.
+pub(super) fn first_named/*>abbreviate_list*/(names: &[String], total: usize) -> String {
+    let first = &names[..names.len().min(NAMED_MAX)];
+    match (first, names.len().max(total) - first.len()) {
         ([], _) => String::new(),
         (first, 0) => first.join(", "),
         (first, more) => format!("{} and {more} more", first.join(", ")),
     }
 }
 
-fn since(since: Option<TimestampMs>, now: Option<TimestampMs>) -> String {
+/// Formats the time from `since` to `now` as a suffix, such as ` since 3 min`. Empty if either is
+/// unknown.
+fn since/*>format_elapsed*/(since: Option<TimestampMs>, now: Option<TimestampMs>) -> String {
     let (Some(since), Some(now)) = (since, now) else {
         return String::new();
     };
     let seconds = (now.0 - since.0).max(0) / 1000;
+    // A larger unit is used once there are two of it.
     match seconds {
         0..120 => format!(" since {seconds} s"),
         120..7200 => format!(" since {} min", seconds / 60),
@@ -298,7 +312,7 @@ mod tests {
         }
     }
 
-    fn lacking(partition: i32, leader: Option<i32>, behind: &[(i32, bool)]) -> LackingPartition {
+    fn lacking/*>unhealthy_partition*/(partition: i32, leader: Option<i32>, behind: &[(i32, bool)]) -> LackingPartition {
         LackingPartition {
             topic: "t".into(),
             partition,
@@ -316,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_is_told_once() {
+    fn each_reason_is_told_once/*>each_reason_is_reported_once*/() {
         let health = ClusterHealth {
             nodes: vec![node(1, true), node(2, false), node(3, true)],
             active: Vec::new(),
@@ -334,11 +348,11 @@ mod tests {
             ],
             ..ClusterHealth::default()
         };
-        let told = reasons(&health, Some(TimestampMs(200_000)));
+        let reported = reasons(&health, Some(TimestampMs(200_000)));
         assert_eq!(
-            told,
+            reported,
             [
-                "node 2 cannot be reached since 3 min; 2 replicas are there",
+                "node 2 cannot be reached since 3 min; it has 2 replicas",
                 "node 3 is out of sync in t-2, t-3, t-4 and 1 more since 3 min",
                 "node 3 has lost its state of t-1 since 3 min",
                 "t-1 is offline",
@@ -346,7 +360,7 @@ mod tests {
             ]
         );
         assert!(!health.is_healthy());
-        assert_eq!(document(&health, &told)["leaderless"], 1);
+        assert_eq!(document(&health, &reported)["leaderless"], 1);
     }
 
     #[test]
@@ -372,12 +386,12 @@ mod tests {
             problems: vec![problem(DISK_FULL, 2, &[]), problem("corrupt", 3, &[0])],
             ..ClusterHealth::default()
         };
-        let told = [
+        let expected = [
             "node 2: disk_full",
             "node 3, t-0: corrupt",
             "node 3 is out of sync in t-1",
         ];
-        assert_eq!(reasons(&health, None), told);
+        assert_eq!(reasons(&health, None), expected);
     }
 
     /// A broker names a thousand partitions at most.
@@ -397,7 +411,7 @@ mod tests {
             [
                 "node 3 is out of sync in t-0",
                 "70 partitions are offline: t-0 and 69 more",
-                "under-replicated partitions in all: 5000",
+                "under-replicated partitions in total: 5000",
             ]
         );
         health.lacking.clear();

@@ -9,30 +9,33 @@ use tokio::time::timeout;
 
 use super::terminal::visible;
 
-/// The verdict waits no longer for them.
-const HINTS_WAIT: Duration = Duration::from_secs(4);
+/// How long the health report waits for the hints.
+const HINTS_WAIT/*>HINTS_TIMEOUT*/: Duration = Duration::from_secs(4);
 
-/// Two are equal if they tell of the same troubles, although their numbers differ.
+/// The cluster's current hints. Two lists are equal if they describe the same problems, even with
+/// different numbers.
 #[derive(Debug, Default)]
-pub(super) struct Hints(Vec<Hint>);
+pub(super) struct Hints/*>HealthHints*/(Vec<Hint>);
 
 impl Hints {
-    /// Empty if the broker tells none, for whatever reason: the verdict doesn't depend on them.
-    pub(super) async fn of(client: &Client) -> Self {
+    /// Fetches the hints. Returns none after any error or timeout, because the verdict doesn't
+    /// depend on them.
+    pub(super) async fn of/*>fetch*/(client: &Client) -> Self {
         match timeout(HINTS_WAIT, client.status(Detail::Hints)).await {
             Ok(Ok(Some(status))) => Self(status.hints),
             _ => Self::default(),
         }
     }
 
-    pub(super) fn lines(&self) -> String {
+    /// Formats one line per hint, except for hints about mirrors.
+    pub(super) fn lines/*>to_text*/(&self) -> String {
         let line = |hint: &Hint| format!("hint: {}\n", visible(&hint.message));
-        // A warning says the same of a mirror.
-        let news = self.0.iter().filter(|hint| !hint.is_about_mirror());
-        news.map(line).collect()
+        // A hint about a mirror repeats a warning.
+        let shown = self.0.iter().filter(|hint| !hint.is_about_mirror());
+        shown.map(line).collect()
     }
 
-    pub(super) fn document(&self) -> Value {
+    pub(super) fn document/*>to_json*/(&self) -> Value {
         json!(self.0)
     }
 }

@@ -1,5 +1,5 @@
-//! Records from standard input, read by a thread of its own: what becomes of the earlier ones is told
-//! while it waits for more.
+//! Reads records from standard input on a separate thread, so that `produce` can report deliveries
+//! while it waits for more input.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::thread;
@@ -11,48 +11,53 @@ use super::decoded::{Decoded, Ending, InputEncoding, LATIN_1, is_like_latin1};
 use super::json::{JsonReader, JsonRecord};
 use super::template::{InputRecord, RecordReader};
 
-const BUFFER_BYTES: usize = 1 << 20;
-/// Records that are handed over together, at most; a group has no more input than the buffer.
-const GROUP_RECORDS_MAX: usize = 1_000;
-/// Groups that wait.
-const GROUPS_MAX: usize = 2;
+const BUFFER_BYTES/*>INPUT_BUFFER_BYTES*/: usize = 1 << 20;
+/// The maximum number of records that the input thread sends at once. The input buffer also bounds
+/// such a batch.
+const GROUP_RECORDS_MAX/*>BATCH_RECORDS_MAX*/: usize = 1_000;
+/// The capacity of the channel from the input thread.
+const GROUPS_MAX/*>QUEUED_BATCHES_MAX*/: usize = 2;
 
-/// Reads one of the two forms of input.
-pub(super) enum Reader {
+/// The parser for the input of `produce`: by a template, or as lines of JSON.
+pub(super) enum Reader/*>InputParser*/ {
     Template(RecordReader),
     Json(JsonReader),
 }
 
-/// A record, as its [`Reader`] has found it.
-pub(super) enum Input {
+/// A record of the input, as its [`Reader`] has parsed it.
+pub(super) enum Input/*>ParsedRecord*/ {
     Template(InputRecord),
     Json(JsonRecord),
 }
 
 impl Reader {
-    fn next(&mut self, input: &mut impl BufRead) -> io::Result<Option<Input>> {
+    /// Parses the next record. Returns `None` at the end of the input.
+    fn next/*>read_record*/(&mut self, input: &mut impl BufRead) -> io::Result<Option<Input>> {
         Ok(match self {
             Self::Template(reader) => reader.next(input)?.map(Input::Template),
             Self::Json(reader) => reader.next(input)?.map(Input::Json),
         })
     }
 
-    fn has_next(&self, bytes: &[u8]) -> bool {
+    /// Returns whether the buffered `bytes` appear to hold a complete record, so that reading it
+    /// won't block.
+    fn has_next/*>has_complete_record*/(&self, bytes: &[u8]) -> bool {
         match self {
             Self::Template(reader) => reader.has_next(bytes),
-            // Empty lines are no records.
+            // Empty lines are not records.
             Self::Json(_) => bytes.trim_ascii_start().contains(&b'\n'),
         }
     }
 
-    fn ending(&self) -> Ending {
+    fn ending/*>delimiter*/(&self) -> Ending {
         match self {
             Self::Template(reader) if !reader.reads_lines() => Ending::Other,
             _ => Ending::Line,
         }
     }
 
-    fn line(&self) -> u64 {
+    /// Returns the line on which the last record, or the invalid one, begins.
+    fn line/*>line_number*/(&self) -> u64 {
         match self {
             Self::Template(reader) => reader.line(),
             Self::Json(reader) => reader.line(),
@@ -60,17 +65,20 @@ impl Reader {
     }
 }
 
-/// What the lines of the input have been so far.
+/// Whether the input is treated as text or as binary data.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Content {
+enum Content/*>ContentKind*/ {
+    /// All records so far were valid UTF-8.
     Text,
-    /// Later records are not looked at: among many binary ones, some look like Latin-1 by chance.
+    /// The input is binary, and later records are not checked: some would look like Latin-1 by
+    /// chance.
     Binary,
 }
 
 impl Content {
-    /// Refuses a line in Latin-1, and takes off the byte order mark that each of several joined files may have.
-    fn check(&mut self, input: &mut Input) -> io::Result<()> {
+    /// Rejects a record that looks like Latin-1, and switches to `Binary` at other invalid UTF-8.
+    /// Strips the byte order mark that each of several concatenated files may have.
+    fn check/*>check_record*/(&mut self, input: &mut Input) -> io::Result<()> {
         let (Self::Text, Input::Template(record)) = (*self, input) else {
             return Ok(());
         };
@@ -89,12 +97,14 @@ impl Content {
     }
 }
 
-/// The records that came together. An error is the last of all; it says which line is wrong.
-pub(super) type Group = Result<Vec<Input>, String>;
+/// The records that were read together, or an error that names the invalid line. Nothing follows an
+/// error.
+pub(super) type Group/*>InputBatch*/ = Result<Vec<Input>, String>;
 
-/// Begins to read. The process may end while the thread waits for input.
-pub(super) fn read(mut reader: Reader, encoding: InputEncoding) -> Receiver<Group> {
-    let (to, groups) = channel(GROUPS_MAX);
+/// Starts the thread that parses standard input, and returns the channel of its records. The
+/// process may exit while the thread waits for input.
+pub(super) fn read/*>spawn_stdin_reader*/(mut reader: Reader, encoding: InputEncoding) -> Receiver<Group> {
+    let (sender, receiver) = channel(GROUPS_MAX);
     thread::spawn(move || {
         let decoded = Decoded::new(io::stdin(), encoding, reader.ending());
         let mut input = BufReader::with_capacity(BUFFER_BYTES, decoded);
@@ -103,47 +113,48 @@ pub(super) fn read(mut reader: Reader, encoding: InputEncoding) -> Receiver<Grou
             _ => Content::Text,
         };
         loop {
-            let (group, error) = next_group(&mut reader, &mut input, &mut content);
-            let is_over = group.is_empty();
-            if !is_over && to.blocking_send(Ok(group)).is_err() {
-                // Nobody wants more.
+            let (batch, error) = next_group(&mut reader, &mut input, &mut content);
+            let is_finished = batch.is_empty();
+            if !is_finished && sender.blocking_send(Ok(batch)).is_err() {
+                // The receiver was dropped.
                 return;
             }
             if let Some(error) = error {
-                let _ = to.blocking_send(Err(error));
+                let _ = sender.blocking_send(Err(error));
                 return;
             }
-            if is_over {
+            if is_finished {
                 return;
             }
         }
     });
-    groups
+    receiver
 }
 
-/// What is there, at least one record; none at the end of the input.
-fn next_group(
+/// Waits for one record, and adds those that are already buffered. Returns no records at the end of
+/// the input. An error is returned together with the records before it.
+fn next_group/*>read_batch*/(
     reader: &mut Reader,
     input: &mut BufReader<impl Read>,
     content: &mut Content,
 ) -> (Vec<Input>, Option<String>) {
-    let mut group = Vec::new();
-    while group.is_empty() || group.len() < GROUP_RECORDS_MAX && reader.has_next(input.buffer()) {
+    let mut batch = Vec::new();
+    while batch.is_empty() || batch.len() < GROUP_RECORDS_MAX && reader.has_next(input.buffer()) {
         let next = reader.next(input).and_then(|mut next| {
             next.iter_mut()
                 .try_for_each(|record| content.check(record))?;
             Ok(next)
         });
         match next {
-            Ok(Some(record)) => group.push(record),
+            Ok(Some(record)) => batch.push(record),
             Ok(None) => break,
             Err(error) => {
                 return (
-                    group,
+                    batch,
                     Some(format!("line {} of the input: {error}", reader.line())),
                 );
             }
         }
     }
-    (group, None)
+    (batch, None)
 }

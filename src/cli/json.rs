@@ -2,10 +2,11 @@
 //!
 //! | field | |
 //! |---|---|
-//! | `topic`, `partition`, `offset` | where the record was |
+//! | `topic`, `partition`, `offset` | where the record was read |
 //! | `timestamp` | in milliseconds since 1970 |
-//! | `key`, `value` | text, or null; `key_hex` and `value_hex` stand in their place for bytes that are not UTF-8 |
-//! | `headers` | a list of objects with a key and a value as above, in their order; left out if empty |
+//! | `key`, `value` | text, or null |
+//! | `key_hex`, `value_hex` | replace `key` and `value` for bytes that are not UTF-8 |
+//! | `headers` | an ordered list of objects with a key and a value as above; left out if empty |
 
 use std::io::{self, BufRead, Read};
 
@@ -14,16 +15,19 @@ use corelog_base::{BYTE_ORDER_MARK, PartitionIndex, TimestampMs};
 use corelog_client::ConsumedRecord;
 use serde_json::{Map, Value, json};
 
+/// The example of copying a topic, in the help of `produce` and `consume`.
 pub(super) const COPY_HELP: &str = "\
 Copy a topic with its partitions, keys, tombstones, headers, timestamps and binary data:
   corelog consume FROM -e --read-committed --format json | corelog produce TO -f json -q";
 
-/// The producer takes a record of 32 MiB at most, and JSON spells a byte with six characters at most.
+/// The maximum length of an input line. The producer accepts records of up to 32 MiB, and JSON
+/// needs up to six characters per byte.
 const LINE_BYTES_MAX: u64 = 256 << 20;
 
-type Object = Map<String, Value>;
+type Object/*>JsonObject*/ = Map<String, Value>;
 
-pub(super) fn json_of(record: &ConsumedRecord) -> Value {
+/// Converts a record into the object that `consume --format json` prints.
+pub(super) fn json_of/*>record_to_json*/(record: &ConsumedRecord) -> Value {
     let mut object = Object::new();
     object.insert("topic".to_owned(), json!(record.partition.topic));
     object.insert("partition".to_owned(), json!(record.partition.partition.0));
@@ -44,42 +48,42 @@ pub(super) fn json_of(record: &ConsumedRecord) -> Value {
 }
 
 /// Whether this line looks like one that [`json_of`] has printed.
-pub(super) fn is_printed_record(line: &[u8]) -> bool {
+pub(super) fn is_printed_record/*>looks_like_consume_output*/(line: &[u8]) -> bool {
     let record = parse(line, 1);
     record.is_ok_and(|r| r.topic.is_some() && r.partition.is_some() && r.timestamp.is_some())
 }
 
-/// A line of the input. Only the value must be given.
+/// A record that was parsed from one line of JSON. Only the value is required.
 #[derive(PartialEq, Eq, Default, Debug)]
 pub(super) struct JsonRecord {
-    /// The first is 1.
+    /// The line number in the input, from 1.
     pub(super) line: u64,
     pub(super) topic: Option<String>,
     pub(super) partition: Option<PartitionIndex>,
     pub(super) timestamp: Option<TimestampMs>,
     pub(super) key: Option<Bytes>,
-    /// None for a tombstone.
+    /// The value, or `None` for a tombstone.
     pub(super) value: Option<Bytes>,
     pub(super) headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// Reads one record per line.
+/// Parses one JSON record per line, and counts the lines.
 #[derive(Default)]
-pub(super) struct JsonReader {
+pub(super) struct JsonReader/*>JsonRecordReader*/ {
     line: u64,
 }
 
 impl JsonReader {
-    /// The line that was read last, or that is wrong.
-    pub(super) fn line(&self) -> u64 {
+    /// Returns the number of the line that was read last, whether valid or not.
+    pub(super) fn line/*>line_number*/(&self) -> u64 {
         self.line
     }
 
-    /// The next record; None at the end of the input. Empty lines are passed over.
+    /// Parses the next record, and skips empty lines. Returns `None` at the end of the input.
     ///
     /// # Errors
-    /// What is wrong with the line.
-    pub(super) fn next(&mut self, input: &mut impl BufRead) -> io::Result<Option<JsonRecord>> {
+    /// If the line is unreadable, too long, or not a valid record.
+    pub(super) fn next/*>read_record*/(&mut self, input: &mut impl BufRead) -> io::Result<Option<JsonRecord>> {
         loop {
             self.line += 1;
             let mut bytes = Vec::new();
@@ -88,10 +92,10 @@ impl JsonReader {
                 return Ok(None);
             }
             if bounded.limit() == 0 {
-                let why = format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20);
-                return Err(io::Error::other(why));
+                let reason = format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20);
+                return Err(io::Error::other(reason));
             }
-            // Each of several files that were joined may have its mark.
+            // Each of several concatenated files may start with a byte order mark.
             let text = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
             let text = text.trim_ascii_end();
             if !text.is_empty() {
@@ -101,7 +105,8 @@ impl JsonReader {
     }
 }
 
-fn parse(text: &[u8], line: u64) -> Result<JsonRecord, String> {
+/// Parses one line of JSON. `line` is its number in the input.
+fn parse/*>parse_record*/(text: &[u8], line: u64) -> Result<JsonRecord, String> {
     let value = serde_json::from_slice(text).map_err(|error| not_json(text, &error))?;
     let Value::Object(mut object) = value else {
         return Err(r#"a record is a JSON object, such as {"key":"k","value":"v"}"#.into());
@@ -111,7 +116,7 @@ fn parse(text: &[u8], line: u64) -> Result<JsonRecord, String> {
         Some(Value::String(topic)) => Some(topic),
         Some(_) => return Err("topic must be text".into()),
     };
-    // The topic that gets the record gives out its own offsets.
+    // The destination topic assigns its own offsets.
     object.remove("offset");
     let partition = take_number(&mut object, "partition", 0, i32::MAX)?;
     let timestamp = take_number(&mut object, "timestamp", i64::MIN, i64::MAX)?;
@@ -119,8 +124,8 @@ fn parse(text: &[u8], line: u64) -> Result<JsonRecord, String> {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Array(headers)) => {
             let numbered = (1..).zip(headers);
-            let each = numbered.map(|(n, h)| header(h).map_err(|why| format!("header {n}: {why}")));
-            each.collect::<Result<_, _>>()?
+            let parsed = numbered.map(|(n, h)| header(h).map_err(|reason| format!("header {n}: {reason}")));
+            parsed.collect::<Result<_, _>>()?
         }
         Some(_) => {
             return Err(r#"headers must be a list, such as [{"key":"k","value":"v"}]"#.into());
@@ -138,22 +143,24 @@ fn parse(text: &[u8], line: u64) -> Result<JsonRecord, String> {
     })
 }
 
-fn not_json(text: &[u8], error: &serde_json::Error) -> String {
+/// Returns the error message for a line that is not valid JSON.
+fn not_json/*>describe_syntax_error*/(text: &[u8], error: &serde_json::Error) -> String {
     if std::str::from_utf8(text).is_err() {
         return "it is not UTF-8: if it is Latin-1 (Notepad calls it ANSI), add --encoding latin-1"
             .into();
     }
     // The parser has seen one line only, so its own line number would mislead.
-    let why = error.to_string();
-    let why = why.split(" at line ").next().unwrap_or_default();
+    let reason = error.to_string();
+    let reason = reason.split(" at line ").next().unwrap_or_default();
     format!(
-        "it is not JSON ({why} at column {}): give one record per line, as 'corelog consume --format \
+        "it is not JSON ({reason} at column {}): give one record per line, as 'corelog consume --format \
          json' prints them",
         error.column()
     )
 }
 
-fn header(header: Value) -> Result<(Bytes, Option<Bytes>), String> {
+/// Parses one element of `headers` into its key and value.
+fn header/*>parse_header*/(header: Value) -> Result<(Bytes, Option<Bytes>), String> {
     let Value::Object(object) = header else {
         return Err(r#"it must be an object, such as {"key":"k","value":"v"}"#.into());
     };
@@ -161,9 +168,11 @@ fn header(header: Value) -> Result<(Bytes, Option<Bytes>), String> {
     Ok((key.ok_or("it has no key")?, value))
 }
 
-/// The last two fields of an object. Any other one is refused, and so is a missing value: else a misspelt name
-/// would drop a key, or write a tombstone.
-fn key_and_value(mut object: Object) -> Result<(Option<Bytes>, Option<Bytes>), String> {
+/// Extracts the key and the value, which must be the only fields left in `object`.
+///
+/// An unknown field or a missing value is an error. Otherwise a misspelt name would drop a key, or
+/// write a tombstone.
+fn key_and_value/*>into_key_and_value*/(mut object: Object) -> Result<(Option<Bytes>, Option<Bytes>), String> {
     let has_value = object.contains_key("value") || object.contains_key("value_hex");
     let key = take_bytes(&mut object, "key")?;
     let value = take_bytes(&mut object, "value")?;
@@ -172,10 +181,12 @@ fn key_and_value(mut object: Object) -> Result<(Option<Bytes>, Option<Bytes>), S
             "the field {name:?} is unknown. To store whole lines as values, leave out -f json"
         )),
         None if has_value => Ok((key, value)),
-        None => Err(r#"it has no value: write "value":null if none is meant"#.into()),
+        None => Err(r#"it has no value: write "value":null for a null value"#.into()),
     }
 }
 
+/// Removes the integer field `name`. Returns `None` if it is missing or null. `max` must be the
+/// largest value of `N`, because only the conversion checks it.
 fn take_number<N>(object: &mut Object, name: &str, min: N, max: N) -> Result<Option<N>, String>
 where
     N: TryFrom<i64> + PartialOrd + std::fmt::Display,
@@ -189,8 +200,8 @@ where
     }
 }
 
-/// Bytes that are no UTF-8 are given in hex, under a name of their own.
-fn put(object: &mut Object, name: &str, bytes: Option<&Bytes>) {
+/// Inserts `bytes` under `name` as text or null, or under `{name}_hex` if they are not UTF-8.
+fn put/*>insert_bytes*/(object: &mut Object, name: &str, bytes: Option<&Bytes>) {
     let Some(bytes) = bytes else {
         object.insert(name.to_owned(), Value::Null);
         return;
@@ -204,7 +215,7 @@ fn put(object: &mut Object, name: &str, bytes: Option<&Bytes>) {
     };
 }
 
-/// The reverse of [`put`]. None for null, and for a field that is left out.
+/// Removes and decodes a field that [`put`] has written. Returns `None` if it is missing or null.
 fn take_bytes(object: &mut Object, name: &str) -> Result<Option<Bytes>, String> {
     match (object.remove(name), object.remove(&format!("{name}_hex"))) {
         (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_hex: give one")),

@@ -1,6 +1,6 @@
 use super::*;
 
-fn read(mut input: &[u8]) -> Result<Vec<JsonRecord>, String> {
+fn read/*>read_records*/(mut input: &[u8]) -> Result<Vec<JsonRecord>, String> {
     let mut reader = JsonReader::default();
     let mut records = Vec::new();
     loop {
@@ -16,8 +16,8 @@ fn read(mut input: &[u8]) -> Result<Vec<JsonRecord>, String> {
 fn bytes_come_back_as_they_were_printed() {
     let every_byte = Bytes::from_iter(0..=u8::MAX);
     let texts = ["", "null", "\u{feff}a\r\n\0\t\"\\ü\u{2028}😀"];
-    let all = texts.map(|text| Some(Bytes::from(text)));
-    for bytes in all.into_iter().chain([None, Some(every_byte)]) {
+    let values = texts.map(|text| Some(Bytes::from(text)));
+    for bytes in values.into_iter().chain([None, Some(every_byte)]) {
         let mut object = Object::new();
         put(&mut object, "key", bytes.as_ref());
         put(&mut object, "value", bytes.as_ref());
@@ -36,16 +36,16 @@ fn bytes_come_back_as_they_were_printed() {
 fn files_of_windows_are_read() {
     let text = "\u{feff}{\"value\":\"a\\r\"}\r\n \r\n\u{feff}{\"value\":\"b\"}";
     let records = read(text.as_bytes()).unwrap().into_iter();
-    let found: Vec<_> = records.map(|r| (r.line, r.value.unwrap())).collect();
-    assert_eq!(found, [(1, "a\r".into()), (3, "b".into())]);
+    let parsed: Vec<_> = records.map(|r| (r.line, r.value.unwrap())).collect();
+    assert_eq!(parsed, [(1, "a\r".into()), (3, "b".into())]);
     assert_eq!(read(BYTE_ORDER_MARK), Ok(Vec::new()));
-    let refused = read(b"{\"value\":\"K\xF6ln\"}").unwrap_err();
-    assert!(refused.starts_with("1: it is not UTF-8"), "{refused}");
+    let error = read(b"{\"value\":\"K\xF6ln\"}").unwrap_err();
+    assert!(error.starts_with("1: it is not UTF-8"), "{error}");
 }
 
 #[test]
 fn a_wrong_line_is_named_with_its_fault() {
-    for (line, says) in [
+    for (line, expected) in [
         ("hello", "not JSON (expected value at column 1)"),
         (r#"{"value":"cut sh"#, "not JSON (EOF"),
         (r#"{"value":"a"}{"value":"b"}"#, "trailing characters"),
@@ -64,8 +64,8 @@ fn a_wrong_line_is_named_with_its_fault() {
         (r#"{"value":"","headers":{}}"#, "headers must be a list"),
         (r#"{"value":"","headers":[{"value":""}]}"#, "header 1: it"),
     ] {
-        let refused = read(format!("{{\"value\":null}}\n\n{line}\n").as_bytes()).unwrap_err();
-        assert!(refused.starts_with("3: "), "{refused}");
-        assert!(refused.contains(says), "{line}: {refused}");
+        let error = read(format!("{{\"value\":null}}\n\n{line}\n").as_bytes()).unwrap_err();
+        assert!(error.starts_with("3: "), "{error}");
+        assert!(error.contains(expected), "{line}: {error}");
     }
 }

@@ -1,4 +1,4 @@
-//! The key that ends a command which watches something.
+//! Lets the key `q` end a command that watches something.
 
 use std::io::stdin;
 use std::time::Duration;
@@ -12,35 +12,40 @@ use super::common::Failure;
 use super::screen::is_terminal;
 use super::stop::Stop;
 
-const READ_EVERY: Duration = Duration::from_millis(100);
+const READ_EVERY/*>KEY_POLL_INTERVAL*/: Duration = Duration::from_millis(100);
 
-/// On a terminal, `q` ends `watch`. So does a signal, after which the terminal must get its modes back too.
-pub(super) async fn until_quit(
+/// A shell reports this plus the signal's number for a process that a signal has ended.
+const SIGNAL_EXIT_CODE_BASE: i32 = 128;
+
+/// Runs `watch` until it ends or, on a terminal, until the user presses `q`. After a stop signal,
+/// restores the terminal's modes and exits the process.
+pub(super) async fn until_quit/*>run_until_quit*/(
     watch: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let keyboard = match tcgetattr(stdin()) {
-        Ok(former) if is_terminal() && !is_in_background() => Keyboard { former },
+        Ok(saved_modes) if is_terminal() && !is_in_background() => Keyboard { former: saved_modes },
         _ => return watch.await,
     };
     let mut stop = Stop::listen()?;
     let signal = tokio::select! {
-        ended = watch => return ended,
+        result = watch => return result,
         () = keyboard.quit() => return Ok(()),
         signal = stop.asked() => signal,
     };
+    // `exit` runs no destructors, so restore the terminal's modes first.
     drop(keyboard);
-    // The code that a shell reports for a process which the signal has ended.
-    std::process::exit(128 + signal.as_raw_value())
+    std::process::exit(SIGNAL_EXIT_CODE_BASE + signal.as_raw_value())
 }
 
-/// Restores the terminal's modes when it is dropped.
-struct Keyboard {
-    former: Termios,
+/// Reads single keys from the terminal, and restores the terminal's modes when it is dropped.
+struct Keyboard/*>KeyboardGuard*/ {
+    former/*>saved_modes*/: Termios,
 }
 
 impl Keyboard {
-    async fn quit(&self) {
-        // A read then gives the keys that were pressed, and waits for none.
+    /// Turns off line buffering and echo, and waits until the user presses `q`.
+    async fn quit/*>wait_for_quit_key*/(&self) {
+        // With these modes, a read returns the keys pressed so far and never blocks.
         let mut modes = self.former.clone();
         modes
             .local_modes
@@ -49,7 +54,7 @@ impl Keyboard {
         modes.special_codes[SpecialCodeIndex::VTIME] = 0;
         loop {
             let mut keys = [0u8; 64];
-            // Each time, because the shell sets its own modes after Ctrl-Z.
+            // Set the modes on each poll, because the shell sets its own after Ctrl-Z.
             if set_modes(&modes)
                 && rustix::io::read(stdin(), &mut keys).is_ok()
                 && keys.contains(&b'q')
@@ -67,12 +72,14 @@ impl Drop for Keyboard {
     }
 }
 
-/// False if the terminal is gone, or belongs to another job.
-fn set_modes(modes: &Termios) -> bool {
+/// Applies `modes` to the terminal. Returns false if the terminal is gone, or belongs to another
+/// job.
+fn set_modes/*>set_terminal_modes*/(modes: &Termios) -> bool {
     !is_in_background() && tcsetattr(stdin(), OptionalActions::Now, modes).is_ok()
 }
 
-/// The kernel stops such a job when it reads the terminal or sets its modes.
+/// Returns whether this process is a background job of its terminal. The kernel stops such a job
+/// when it reads the terminal or sets its modes.
 fn is_in_background() -> bool {
     tcgetpgrp(stdin()).is_ok_and(|group| group != getpgrp())
 }

@@ -1,4 +1,4 @@
-//! How far a node is that gives its partitions away, and what it waits for.
+//! Derives from the cluster's state how far the drain of a node is, and what blocks it.
 
 use std::collections::BTreeSet;
 
@@ -8,36 +8,39 @@ use corelog_client::{Client, ClusterHealth, Error, Metadata, PartitionMove, Topi
 use super::health::first_named;
 use super::moves::waits_for;
 
-/// After so many looks without a change, it is no accident that nothing moves: the controller looks once a second.
-const QUIET_LOOKS: u32 = 3;
+/// The number of polls without a move after which a drain counts as stalled. The controller checks
+/// for moves once per second, so it would have started one by then.
+const QUIET_LOOKS/*>IDLE_POLLS_MIN*/: u32 = 3;
 
-/// What is known of the cluster at a moment.
-pub(super) struct Look {
+/// The state of the cluster at one poll of a drain.
+pub(super) struct Look/*>DrainSnapshot*/ {
     health: ClusterHealth,
     moves: Vec<PartitionMove>,
-    /// Of the topics only while nothing leaves the node.
+    /// The metadata of all topics. Empty while partitions are moving off the node.
     metadata: Metadata,
 }
 
-/// How far the node is.
+/// The stage that the drain or removal of a node has reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
-    /// It is no member of the cluster.
-    Gone,
-    /// It has no partitions any more. What it waits for until it can leave the cluster, if that is known.
+pub(super) enum Stage/*>DrainStage*/ {
+    /// The node is no longer a member of the cluster.
+    Gone/*>Removed*/,
+    /// The node has no partitions left. Holds what keeps it from leaving the cluster, if that is
+    /// known.
     Empty(Option<String>),
-    /// So many partitions are left, and some are on their way.
-    Moves(u32),
-    /// So many are left, and none can leave now. Why, in words.
-    Waits(u32, String),
-    /// It gets partitions: somebody wants it to take its share again.
+    /// This many partitions are left on the node, and some are moving or about to move.
+    Moves/*>Moving*/(u32),
+    /// This many partitions are left on the node, and none can move, for the given reason.
+    Waits/*>Blocked*/(u32, String),
+    /// The drain was cancelled, and the node gets partitions again.
     Undrained,
 }
 
 impl Look {
-    pub(super) async fn at(client: &Client, node: NodeId) -> Result<Self, Error> {
+    /// Fetches the reassignments, the health and, if nothing is moving off `node`, the topics.
+    pub(super) async fn at/*>fetch*/(client: &Client, node: NodeId) -> Result<Self, Error> {
         let moves = client.moves().await?;
-        let metadata = if moves.iter().any(|one| one.removing.contains(&node)) {
+        let metadata = if moves.iter().any(|reassignment| reassignment.removing.contains(&node)) {
             Metadata::default()
         } else {
             client.metadata(TopicFilter::All).await?
@@ -45,111 +48,117 @@ impl Look {
         Ok(Self {
             moves,
             metadata,
-            // Last: a node that has left since is known to be gone.
+            // Fetched last, so that a node that has left meanwhile is seen as removed.
             health: client.health().await?,
         })
     }
 
-    /// Whether partitions are on their way from the node to others.
-    pub(super) fn is_leaving(&self, node: NodeId) -> bool {
-        self.moves.iter().any(|one| one.removing.contains(&node))
+    /// Returns whether partitions are moving from the node to others.
+    pub(super) fn is_leaving/*>has_moves_from*/(&self, node: NodeId) -> bool {
+        self.moves.iter().any(|reassignment| reassignment.removing.contains(&node))
     }
 
-    /// `quiet` counts the looks before this one at which nothing left the node. `least` is the fewest partitions that it
-    /// had so far.
-    pub(super) fn stage(&self, node: NodeId, quiet: u32, least: u32) -> Stage {
+    /// Returns the stage of the node's drain.
+    ///
+    /// `idle_polls` counts the preceding polls in which nothing was moving off the node.
+    /// `partitions_min` is the lowest number of partitions seen on it so far.
+    pub(super) fn stage(&self, node: NodeId, idle_polls: u32, partitions_min: u32) -> Stage {
         let mut nodes = self.health.nodes.iter();
-        let Some(known) = nodes.find(|known| known.node == node) else {
+        let Some(status) = nodes.find(|status| status.node == node) else {
             return Stage::Gone;
         };
-        let leaves = self.moves.iter().filter(|one| one.removing.contains(&node));
-        let leaves: Vec<&PartitionMove> = leaves.collect();
-        // Before the controller has heard of the drain, others may have been on their way to the node.
-        let takes = |one: &PartitionMove| {
-            let is_own = matches!(one.reason.as_deref(), Some("balance" | "drain"));
-            is_own && one.adding.contains(&node)
+        let outgoing = self.moves.iter().filter(|reassignment| reassignment.removing.contains(&node));
+        let outgoing: Vec<&PartitionMove> = outgoing.collect();
+        // Moves to the node may have started before the controller learned of the drain.
+        let is_incoming = |reassignment: &PartitionMove| {
+            let is_automatic = matches!(reassignment.reason.as_deref(), Some("balance" | "drain"));
+            is_automatic && reassignment.adding.contains(&node)
         };
-        let is_quiet = quiet >= QUIET_LOOKS;
-        // The broker that answers may not have heard of the drain yet, so its word counts only after quiet looks.
+        let is_stalled = idle_polls >= QUIET_LOOKS;
+        // The responding broker may not have learned of the drain yet. So "active" only counts
+        // after several idle polls.
         let is_active = self.health.active.contains(&node);
-        if is_quiet && leaves.is_empty() && (is_active || self.moves.iter().any(takes)) {
+        if is_stalled && outgoing.is_empty() && (is_active || self.moves.iter().any(is_incoming)) {
             return Stage::Undrained;
         }
-        if known.holds == 0 {
+        if status.holds == 0 {
             return Stage::Empty(self.silent(node));
         }
-        let waits = leaves.iter().map(|one| {
-            let why = waits_for(one, &self.health)?;
-            let topic = &one.partition.topic;
-            let index = one.partition.partition;
-            Some(format!("{topic}-{} {why}", index.0))
+        let blockers = outgoing.iter().map(|reassignment| {
+            let reason = waits_for(reassignment, &self.health)?;
+            let topic = &reassignment.partition.topic;
+            let index = reassignment.partition.partition;
+            Some(format!("{topic}-{} {reason}", index.0))
         });
-        let waits: Option<Vec<String>> = waits.collect();
-        if leaves.is_empty() {
+        // This is `None` if at least one move can proceed.
+        let blockers: Option<Vec<String>> = blockers.collect();
+        if outgoing.is_empty() {
             match self.held_up(node) {
-                Some(why) => Stage::Waits(known.holds, why),
-                // Only where there are too few others, a drained node gets partitions.
-                None if quiet > 0 && known.holds > least => Stage::Undrained,
-                None if is_quiet => Stage::Waits(known.holds, AMBIGUOUS.to_owned()),
-                None => Stage::Moves(known.holds),
+                Some(reason) => Stage::Waits(status.holds, reason),
+                // A drained node only gains partitions if there are too few other nodes.
+                None if idle_polls > 0 && status.holds > partitions_min => Stage::Undrained,
+                None if is_stalled => Stage::Waits(status.holds, AMBIGUOUS.to_owned()),
+                None => Stage::Moves(status.holds),
             }
         } else {
-            match waits {
-                Some(waits) => Stage::Waits(known.holds, first_named(&waits, 0)),
-                None => Stage::Moves(known.holds),
+            match blockers {
+                Some(blockers) => Stage::Waits(status.holds, first_named(&blockers, 0)),
+                None => Stage::Moves(status.holds),
             }
         }
     }
 
-    /// Other nodes that can't be reached.
-    fn silent(&self, node: NodeId) -> Option<String> {
+    /// Returns a sentence that names the unreachable nodes other than `node`, if there are any.
+    fn silent/*>describe_unreachable_peers*/(&self, node: NodeId) -> Option<String> {
         let others = self.health.nodes.iter();
-        let silent = others.filter(|other| other.node != node && !other.is_reachable);
-        let silent: Vec<String> = silent.map(|other| other.node.to_string()).collect();
-        (!silent.is_empty()).then(|| format!("node {} can't be reached", silent.join(" and ")))
+        let unreachable = others.filter(|other| other.node != node && !other.is_reachable);
+        let unreachable: Vec<String> = unreachable.map(|other| other.node.to_string()).collect();
+        (!unreachable.is_empty()).then(|| format!("node {} can't be reached", unreachable.join(" and ")))
     }
 
-    /// Why no partition of the node can go anywhere, if that can be seen.
-    fn held_up(&self, node: NodeId) -> Option<String> {
-        let there = self.health.nodes.iter().filter(|other| other.is_reachable);
-        let there: BTreeSet<NodeId> = there.map(|other| other.node).collect();
+    /// Returns why none of the node's partitions can move, or `None` if no obstacle is visible for
+    /// one of them.
+    fn held_up/*>blocked_reason*/(&self, node: NodeId) -> Option<String> {
+        let reachable_nodes = self.health.nodes.iter().filter(|other| other.is_reachable);
+        let reachable_nodes: BTreeSet<NodeId> = reachable_nodes.map(|other| other.node).collect();
         let mut offline = Vec::new();
-        let mut everywhere = Vec::new();
-        for (topic, found) in &self.metadata.topics {
-            let held = found.partitions.iter();
-            for (index, partition) in held.filter(|(_, p)| p.replicas.contains(&node)) {
+        let mut without_target = Vec::new();
+        for (topic, metadata) in &self.metadata.topics {
+            let partitions = metadata.partitions.iter();
+            for (index, partition) in partitions.filter(|(_, p)| p.replicas.contains(&node)) {
                 let name = format!("{topic}-{}", index.0);
                 let replicas = partition.replicas.iter();
-                let reachable = replicas.filter(|replica| there.contains(replica)).count();
+                let reachable = replicas.filter(|replica| reachable_nodes.contains(replica)).count();
                 if partition.leader.is_none() || 2 * reachable <= partition.replicas.len() {
                     offline.push(name);
-                } else if there.iter().all(|other| partition.replicas.contains(other)) {
-                    everywhere.push(name);
+                } else if reachable_nodes.iter().all(|other| partition.replicas.contains(other)) {
+                    without_target.push(name);
                 } else {
                     return None;
                 }
             }
         }
-        let mut why = Vec::new();
+        let mut reasons = Vec::new();
         if !offline.is_empty() {
-            why.push(format!(
+            reasons.push(format!(
                 "offline: {}; start the nodes that can't be reached, or see `corelog cluster recover`",
                 first_named(&offline, 0)
             ));
         }
-        if !everywhere.is_empty() {
-            why.push(format!(
+        if !without_target.is_empty() {
+            reasons.push(format!(
                 "all other nodes that can be reached have replicas of {}: add a node, or lower the replication factor",
-                first_named(&everywhere, 0)
+                first_named(&without_target, 0)
             ));
         }
-        (!why.is_empty()).then(|| why.join("; "))
+        (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 }
 
-/// Brokers of earlier versions don't tell which nodes are drained.
-const AMBIGUOUS: &str =
-    "no other node takes them: all others are drained, or somebody has undrained this one";
+/// The reason shown for a drain that stalls without a visible cause. Brokers of earlier versions
+/// don't report which nodes are drained.
+const AMBIGUOUS/*>UNKNOWN_STALL_REASON*/: &str =
+    "no other node accepts them: all others are drained, or somebody has undrained this one";
 
 #[cfg(test)]
 #[path = "leaving_test.rs"]

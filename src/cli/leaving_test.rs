@@ -7,14 +7,14 @@ use super::*;
 
 const NODE: NodeId = NodeId(2);
 
-/// Nodes 1 to 3, of which `silent` can't be reached. Node 2 holds `holds` partitions.
-fn look(silent: &[i32], holds: u32) -> Look {
+/// Returns a snapshot of nodes 1 to 3, in which node 2 has `partition_count` partitions.
+fn look/*>three_nodes*/(unreachable: &[i32], partition_count: u32) -> Look {
     let node = |id: i32| NodeHealth {
         node: NodeId(id),
-        is_reachable: !silent.contains(&id),
+        is_reachable: !unreachable.contains(&id),
         since: None,
         leads: 0,
-        holds: if NodeId(id) == NODE { holds } else { 0 },
+        holds: if NodeId(id) == NODE { partition_count } else { 0 },
         cores: Some(1),
     };
     Look {
@@ -27,7 +27,7 @@ fn look(silent: &[i32], holds: u32) -> Look {
     }
 }
 
-fn moving(adding: i32, removing: i32, reason: &str) -> PartitionMove {
+fn moving/*>partition_move*/(adding: i32, removing: i32, reason: &str) -> PartitionMove {
     PartitionMove {
         partition: TopicPartition::new("t", PartitionIndex(0)),
         adding: vec![NodeId(adding)],
@@ -36,17 +36,17 @@ fn moving(adding: i32, removing: i32, reason: &str) -> PartitionMove {
     }
 }
 
-/// A topic whose partitions have these copies. The first one leads, if it is there.
-fn topic(look: &mut Look, partitions: &[&[i32]]) {
+/// Adds a topic whose partitions have these replicas. The first replica leads, if it is reachable.
+fn topic/*>add_topic*/(snapshot: &mut Look, partitions: &[&[i32]]) {
     let partition = |replicas: &&[i32]| {
         let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
-        let is_there = |id: &NodeId| {
-            let mut nodes = look.health.nodes.iter();
+        let is_reachable = |id: &NodeId| {
+            let mut nodes = snapshot.health.nodes.iter();
             nodes.any(|node| node.node == *id && node.is_reachable)
         };
         PartitionMetadata {
             error: Default::default(),
-            leader: replicas.first().copied().filter(is_there),
+            leader: replicas.first().copied().filter(is_reachable),
             leader_epoch: LeaderEpoch(1),
             in_sync: replicas.clone(),
             offline: Vec::new(),
@@ -62,22 +62,22 @@ fn topic(look: &mut Look, partitions: &[&[i32]]) {
         partitions,
         ..TopicMetadata::default()
     };
-    look.metadata.topics.insert("t".to_owned(), topic);
+    snapshot.metadata.topics.insert("t".to_owned(), topic);
 }
 
 #[track_caller]
-fn check_waits(look: &Look, quiet: u32, words: &str) {
-    match look.stage(NODE, quiet, u32::MAX) {
-        Stage::Waits(_, why) => assert!(why.contains(words), "{why}"),
+fn check_waits/*>check_blocked*/(snapshot: &Look, idle_polls: u32, expected: &str) {
+    match snapshot.stage(NODE, idle_polls, u32::MAX) {
+        Stage::Waits(_, reason) => assert!(reason.contains(expected), "{reason}"),
         stage => panic!("{stage:?}"),
     }
 }
 
 #[test]
 fn a_node_leaves_step_by_step() {
-    let mut leaves = look(&[], 2);
-    leaves.moves.push(moving(3, 2, "drain"));
-    assert_eq!(leaves.stage(NODE, 0, u32::MAX), Stage::Moves(2));
+    let mut draining = look(&[], 2);
+    draining.moves.push(moving(3, 2, "drain"));
+    assert_eq!(draining.stage(NODE, 0, u32::MAX), Stage::Moves(2));
     assert_eq!(look(&[], 0).stage(NODE, 9, u32::MAX), Stage::Empty(None));
     let waits = Stage::Empty(Some("node 3 can't be reached".to_owned()));
     assert_eq!(look(&[3], 0).stage(NODE, 0, u32::MAX), waits);
@@ -85,11 +85,11 @@ fn a_node_leaves_step_by_step() {
 }
 
 #[test]
-fn what_holds_a_node_up_is_said() {
+fn what_holds_a_node_up_is_said/*>a_blocked_drain_reports_its_reason*/() {
     let mut lost = look(&[3], 1);
     lost.moves.push(moving(3, 2, "drain"));
     check_waits(&lost, 0, "t-0 waits for node 3, which can't be reached");
-    // One that can go is enough.
+    // One move that can proceed is enough.
     lost.moves.push(moving(1, 2, "drain"));
     assert_eq!(lost.stage(NODE, 0, u32::MAX), Stage::Moves(1));
 
@@ -112,7 +112,7 @@ fn what_holds_a_node_up_is_said() {
 fn somebody_may_undrain_the_node_meanwhile() {
     let mut idle = look(&[], 1);
     topic(&mut idle, &[&[2]]);
-    // The controller begins soon.
+    // The controller is about to start a move.
     assert_eq!(idle.stage(NODE, 0, u32::MAX), Stage::Moves(1));
     check_waits(&idle, QUIET_LOOKS, "somebody has undrained");
     assert_eq!(idle.stage(NODE, 1, 0), Stage::Undrained);

@@ -1,12 +1,13 @@
-//! The command line, with one file per subcommand. All commands speak to a broker as any client does, so most work
-//! with any Kafka cluster. The binary adds the commands that run on the node itself, such as `serve` and `log`: this
-//! crate never depends on the broker, and is built beside it.
+//! The command line, with one file per subcommand. All commands connect to a broker as any client
+//! does, so most work with any Kafka cluster. The binary adds the commands that run on the node
+//! itself, such as `serve` and `log`: this crate never depends on the broker, and is built beside
+//! it.
 //!
-//! Each kind of value has one reader: `moment` (points in time), `quantity` (lengths of time, sizes), `start`
-//! (offsets), `selection` (topics, partitions), `address`, and `decoded` (the encoding of input). Output goes through
-//! `terminal`, because names come from clients.
+//! Each kind of value has one parser: `datetime` (points in time), `quantity` (durations, sizes),
+//! `offsets`, `selection` (topics, partitions), `address`, and `input_encoding`. Output is escaped
+//! by `terminal`, because names come from clients.
 
-// They panic where nobody listens any more, and that ends the process.
+// `println!` and `eprintln!` panic on a closed pipe, which ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod acl;
@@ -20,7 +21,7 @@ mod common;
 mod completions;
 mod consume;
 mod credentials;
-mod decoded;
+mod decoded/*>input_encoding*/;
 mod drain;
 mod findings;
 mod generate;
@@ -32,23 +33,23 @@ mod hints;
 mod input;
 mod json;
 mod keyboard;
-mod leaving;
+mod leaving/*>drain_stage*/;
 mod listing;
-mod load;
+mod load/*>bench_load*/;
 mod log_level;
 mod man_pages;
 mod may_stop;
-mod member;
+mod member/*>group_consumer*/;
 mod mirror;
-mod mirror_exits;
+mod mirror_exits/*>mirror_recovery*/;
 mod mirror_membership;
 mod mirror_status;
 mod mirror_switch;
-mod moment;
+mod moment/*>datetime*/;
 mod moves;
-mod output;
+mod output/*>stdout_writer*/;
 mod owner;
-mod patience;
+mod patience/*>stall_reporter*/;
 mod produce;
 mod quantity;
 mod quota;
@@ -56,9 +57,9 @@ mod recover;
 mod reference;
 mod screen;
 mod selection;
-mod start;
-mod stop;
-mod tally;
+mod start/*>offsets*/;
+mod stop/*>stop_signals*/;
+mod tally/*>deliveries*/;
 mod template;
 mod terminal;
 mod timestamps;

@@ -1,7 +1,8 @@
-//! Lists of groups and of transactions, and whether they are complete.
+//! Lists groups or transactions, and detects whether the list is complete.
 //!
-//! A broker lists what is in those partitions of an internal topic that it leads. So while a partition elects, its
-//! groups or transactions are in no broker's list, and no broker says that something is missing.
+//! A broker lists the contents of those partitions of an internal topic that it leads. So during a
+//! leader election, a partition's groups or transactions are in no broker's list, and no broker
+//! reports them as missing.
 
 use std::time::Duration;
 
@@ -11,62 +12,68 @@ use tokio::time::{Instant, sleep};
 
 use super::common::{Failure, LEADERS_WAIT, despite_offline};
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The pause before a list that may be incomplete is requested again.
+const LOOK_EVERY/*>RETRY_INTERVAL*/: Duration = Duration::from_millis(50);
 
-/// What is listed, and the topic of its coordinators.
+/// A kind of item that coordinators list: groups or transactions.
 #[derive(Clone, Copy)]
-pub(super) struct Listed {
-    what: &'static str,
+pub(super) struct Listed/*>CoordinatorListing*/ {
+    /// The plural name of the items, for messages.
+    what/*>item_name*/: &'static str,
+    /// The internal topic whose leaders are the coordinators.
     topic: &'static str,
 }
 
-pub(super) const GROUPS: Listed = Listed {
+pub(super) const GROUPS/*>GROUP_LISTING*/: Listed = Listed {
     what: "groups",
     topic: "__consumer_offsets",
 };
-pub(super) const TRANSACTIONS: Listed = Listed {
+pub(super) const TRANSACTIONS/*>TRANSACTION_LISTING*/: Listed = Listed {
     what: "transactions",
     topic: "__transaction_state",
 };
 
 impl Listed {
-    /// Asks for the list, and again while leaders change. Beside the last answer comes why it may lack something.
-    pub(super) async fn ask<T>(
+    /// Calls `list`, and retries for up to [`LEADERS_WAIT`] while coordinators are offline or
+    /// changing. Returns the last list, together with an error if it may be incomplete.
+    pub(super) async fn ask/*>fetch*/<T>(
         self,
         client: &Client,
         list: impl AsyncFn() -> Result<T, Error>,
     ) -> Result<(T, Result<(), Failure>), Error> {
-        let mut until = None;
+        let mut deadline = None;
         loop {
             let before = self.leaders(client).await?;
             let listed = list().await?;
             let after = self.leaders(client).await?;
-            let unled = after.iter().enumerate();
-            let unled = unled.filter(|(at, now)| now.is_none() || before.get(*at) != Some(now));
-            let unled: Vec<String> = unled
-                .map(|(at, _)| format!("{}-{at}", self.topic))
+            let unstable = after.iter().enumerate();
+            let unstable = unstable.filter(|(index, leader)| leader.is_none() || before.get(*index) != Some(leader));
+            let unstable: Vec<String> = unstable
+                .map(|(index, _)| format!("{}-{index}", self.topic))
                 .collect();
-            if unled.is_empty() {
+            if unstable.is_empty() {
                 return Ok((listed, Ok(())));
             }
-            // From the first answer on, which may itself have waited for a broker that hangs.
-            if Instant::now() > *until.get_or_insert_with(|| Instant::now() + LEADERS_WAIT) {
-                let lack = format!("{} may be missing", self.what);
-                return Ok((listed, despite_offline(&lack, &unled)));
+            // The time counts from the first response, which may itself have waited for a broker
+            // that hangs.
+            if Instant::now() > *deadline.get_or_insert_with(|| Instant::now() + LEADERS_WAIT) {
+                let consequence = format!("{} may be missing", self.what);
+                return Ok((listed, despite_offline(&consequence, &unstable)));
             }
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// By partition; none where no broker leads that can be asked. Empty before the topic is made.
-    async fn leaders(self, client: &Client) -> Result<Vec<Option<(NodeId, LeaderEpoch)>>, Error> {
+    /// Returns the leader and epoch of each partition of the internal topic, or `None` where no
+    /// listed broker leads. Empty before the topic is created.
+    async fn leaders/*>fetch_leaders*/(self, client: &Client) -> Result<Vec<Option<(NodeId, LeaderEpoch)>>, Error> {
         let metadata = client.metadata(TopicFilter::Named(&[self.topic])).await?;
         let topics = metadata.topics.values();
         let partitions = topics.flat_map(|topic| topic.partitions.values());
         let leaders = partitions.map(|partition| {
             let leader = partition.leader?;
-            let is_there = metadata.brokers.contains_key(&leader);
-            is_there.then_some((leader, partition.leader_epoch))
+            let is_listed = metadata.brokers.contains_key(&leader);
+            is_listed.then_some((leader, partition.leader_epoch))
         });
         Ok(leaders.collect())
     }

@@ -1,4 +1,4 @@
-//! The load that `corelog bench run` and `bench sweep` share.
+//! The flags that describe the load of `corelog bench run` and `bench sweep`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,13 +14,15 @@ use super::common::{BOOTSTRAP_ALIASES, Failure};
 use super::credentials::{Brokers, Credentials, Route};
 use super::quantity::{parse_duration, parse_size};
 
+/// The flags that `bench run` and `bench sweep` share: the target, and the shape of the load.
 #[derive(Args)]
-pub(crate) struct LoadArgs {
-    /// What speaks to the brokers: kafka, or client with --during.
+pub(crate) struct LoadArgs/*>BenchLoadArgs*/ {
+    /// The client that generates the load. Default: kafka, or client with --during.
     #[arg(long, value_enum)]
     driver: Option<DriverArg>,
-    /// Bootstrap brokers, as HOST:PORT, separated by commas. Without it: CORELOG_BOOTSTRAP,
-    /// bootstrap.servers of the client settings, or 127.0.0.1:9092; for the native driver CORELOG_NATIVE_BOOTSTRAP or 127.0.0.1:9192.
+    /// Bootstrap brokers, as HOST:PORT, separated by commas. Default: CORELOG_BOOTSTRAP,
+    /// bootstrap.servers of the client settings, or 127.0.0.1:9092; for the native driver
+    /// CORELOG_NATIVE_BOOTSTRAP or 127.0.0.1:9192.
     #[arg(short, long, visible_alias = "bootstrap-server", aliases = BOOTSTRAP_ALIASES, value_delimiter = ',', value_name = "HOST:PORT")]
     bootstrap: Vec<String>,
     #[command(flatten)]
@@ -28,13 +30,14 @@ pub(crate) struct LoadArgs {
     /// The topic, which is created if it does not exist.
     #[arg(long)]
     topic: String,
-    /// Partitions that are used, and created if need be.
+    /// The number of partitions to use. They are created if needed.
     #[arg(long, value_name = "N", default_value_t = 1)]
     partitions: i32,
     /// The replication factor that the topic must have. Without it, a new topic gets the cluster's default.
     #[arg(long, visible_alias = "replication-factor", value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
-    /// After so long without an answer, the client driver asks again; also the native one with --during.
+    /// The time without a response after which the client driver retries. With --during, the native
+    /// driver does too.
     #[arg(long, value_parser = parse_duration, default_value = "30s")]
     request_timeout: Duration,
     /// The size of a record's value, such as 100 or 1KiB; 16 bytes or more.
@@ -43,53 +46,55 @@ pub(crate) struct LoadArgs {
     /// The size of a record's key; 0 is no key.
     #[arg(long, value_name = "BYTES", value_parser = parse_size, default_value_t = 0)]
     key_bytes: usize,
-    /// Records of a batch; a request carries one batch.
+    /// Records per batch; a request carries one batch.
     #[arg(long, value_name = "N", default_value_t = 1)]
     batch: usize,
     /// How batches are compressed.
-    #[arg(long, value_parser = codec, default_value = "none", value_name = "none|gzip|snappy|lz4|zstd")]
+    #[arg(long, value_parser = parse_codec, default_value = "none", value_name = "none|gzip|snappy|lz4|zstd")]
     compression: Codec,
     /// Which replicas must have a record before it counts as written; -1 is all.
     #[arg(long, value_enum, default_value = "all", allow_negative_numbers = true)]
     acks: AcksArg,
-    /// How long is measured, such as 10s, 500ms or 2m.
+    /// The duration of the measurement, such as 10s, 500ms or 2m.
     #[arg(long, value_parser = parse_duration, default_value = "10s")]
     pub(crate) duration: Duration,
-    /// How long the load runs before the measured time.
+    /// How long the load runs before the measurement starts.
     #[arg(long, value_parser = parse_duration, default_value = "2s")]
     warmup: Duration,
     /// How the starts of requests are spaced.
     #[arg(long, value_enum, default_value = "uniform")]
     arrivals: ArrivalsArg,
-    /// What is measured: both, or produce with the client driver.
+    /// The workload to measure. Default: both, or produce with the client driver.
     #[arg(long, value_enum)]
     mode: Option<ModeArg>,
-    /// Connections that produce.
+    /// The number of producer connections.
     #[arg(long, value_name = "C", default_value_t = 1)]
     connections: usize,
-    /// Requests in flight on each connection at rate max.
+    /// Requests in flight per connection with --rate max.
     #[arg(long, value_name = "N", default_value_t = 16)]
     in_flight: usize,
-    /// Connections that consume.
+    /// The number of consumer connections.
     #[arg(long, value_name = "C", default_value_t = 1)]
     consumers: usize,
     /// CPUs for the threads of the benchmark, round-robin, such as 0,2-3.
-    #[arg(long, value_name = "CPUS", value_parser = cpus)]
+    #[arg(long, value_name = "CPUS", value_parser = parse_cpu_list)]
     pin: Option<Cpus>,
 }
 
+/// The values of `--driver`.
 #[derive(Clone, Copy, ValueEnum)]
 enum DriverArg {
-    /// Any broker that speaks Kafka's protocol. The run ends where a connection does.
+    /// Kafka's protocol, for any broker. The run ends if a connection closes.
     Kafka,
-    /// corelog's own protocol, to the node and core that lead each partition. With --during and a rate,
-    /// by the client library, which follows new leaders.
+    /// corelog's own protocol, to the node and core that lead each partition. With --during and a
+    /// fixed rate, it uses the client library, which follows new leaders.
     Native,
-    /// Kafka's protocol as applications speak it: finds new leaders and tries again. Only produces,
-    /// and at a rate.
+    /// Kafka's protocol as applications use it: finds new leaders and retries. It only produces,
+    /// and only at a fixed rate.
     Client,
 }
 
+/// The values of `--acks`.
 #[derive(Clone, Copy, ValueEnum)]
 enum AcksArg {
     #[value(name = "0")]
@@ -100,53 +105,56 @@ enum AcksArg {
     All,
 }
 
+/// The values of `--arrivals`.
 #[derive(Clone, Copy, ValueEnum)]
 enum ArrivalsArg {
     /// Evenly spaced.
     Uniform,
-    /// Exponential gaps, as independent callers make.
+    /// Exponentially distributed gaps, as with independent callers.
     Poisson,
 }
 
+/// The values of `--mode`.
 #[derive(Clone, Copy, ValueEnum)]
 enum ModeArg {
     /// Write only.
     Produce,
-    /// Read what the topic holds, once, as fast as can be.
+    /// Read the topic's existing records once, as fast as possible.
     Consume,
     /// Write, and read at the end of the log.
     Both,
-    /// Read at the end of the log what another run of this host writes.
+    /// Read at the end of the log, while another run on this host writes.
     Tail,
-    /// Write, and read what the topic held before.
+    /// Write, and read the records that the topic had before the run.
     CatchUp,
 }
 
-/// A list, which clap would otherwise take for repeated values.
+/// The CPUs of `--pin`. It is a newtype, because clap would take a `Vec` for a repeated flag.
 #[derive(Clone)]
-struct Cpus(Vec<usize>);
+struct Cpus/*>CpuList*/(Vec<usize>);
 
-fn cpus(text: &str) -> Result<Cpus, String> {
+fn parse_cpu_list(text: &str) -> Result<Cpus, String> {
     parse_cpus(text).map(Cpus)
 }
 
-fn codec(text: &str) -> Result<Codec, String> {
+fn parse_codec(text: &str) -> Result<Codec, String> {
     text.parse()
         .map_err(|_| "give none, gzip, snappy, lz4 or zstd".to_owned())
 }
 
 impl LoadArgs {
-    pub(crate) fn settings(
+    /// Converts the flags into the benchmark's settings, and resolves the route to the brokers.
+    pub(crate) fn settings/*>into_settings*/(
         self,
         rate: Rate,
         out: PathBuf,
         during: Option<During>,
     ) -> Result<(Settings, Route), Failure> {
-        let by_default = match during {
+        let default_driver = match during {
             Some(_) => DriverArg::Client,
             None => DriverArg::Kafka,
         };
-        let driver = match self.driver.unwrap_or(by_default) {
+        let driver = match self.driver.unwrap_or(default_driver) {
             DriverArg::Kafka => Driver::Kafka,
             DriverArg::Native => Driver::Native,
             DriverArg::Client => Driver::Client,
@@ -200,20 +208,22 @@ impl LoadArgs {
     }
 }
 
-/// The variable that names brokers for a driver, and the port of its protocol.
-fn defaults(driver: Driver) -> (&'static str, u16) {
+/// Returns the environment variable that names a driver's brokers, and the default port of its
+/// protocol.
+fn defaults/*>bootstrap_defaults*/(driver: Driver) -> (&'static str, u16) {
     match driver {
         Driver::Kafka | Driver::Client => ("CORELOG_BOOTSTRAP", KAFKA_PORT),
         Driver::Native => ("CORELOG_NATIVE_BOOTSTRAP", NATIVE_PORT),
     }
 }
 
-/// Brokers with the port of the driver's protocol.
-pub(crate) fn brokers(given: &[String], driver: Driver) -> Result<Vec<String>, Failure> {
+/// Normalizes broker addresses, with the default port of the driver's protocol.
+pub(crate) fn brokers/*>parse_driver_addresses*/(given: &[String], driver: Driver) -> Result<Vec<String>, Failure> {
     addresses(given, defaults(driver).1)
 }
 
-fn route(
+/// Resolves the route to the given brokers, or else to those in the driver's environment variable.
+fn route/*>resolve_driver_route*/(
     mut given: Vec<String>,
     driver: Driver,
     credentials: &Credentials,

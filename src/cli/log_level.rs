@@ -1,4 +1,4 @@
-//! `corelog cluster log-level`.
+//! `corelog cluster log-level`: reads and sets the level of each node's root logger.
 
 use clap::Args;
 use corelog_base::NodeId;
@@ -8,29 +8,30 @@ use serde_json::json;
 
 use super::common::{Common, Failure, outcomes, print, print_json, table};
 
-const ROOT: &str = "root";
+const ROOT/*>ROOT_LOGGER*/: &str = "root";
 
-/// Show or change what the running nodes log. A change lasts until the node restarts.
+/// Show or change the log level of the running nodes. A change lasts until the node restarts.
 #[derive(Args)]
-pub(super) struct LogLevel {
-    /// error, warn, info, debug or trace.
-    #[arg(value_parser = level)]
+pub(super) struct LogLevel/*>LogLevelArgs*/ {
+    /// The new level: error, warn, info, debug or trace.
+    #[arg(value_parser = parse_log_level)]
     level: Option<Level>,
     /// Go back to each node's setting log.level.
     #[arg(long, conflicts_with = "level")]
     reset: bool,
-    /// Only this node; all that are reached by default.
+    /// Only this node. Default: all reachable nodes.
     #[arg(long, value_name = "ID")]
     node: Option<i32>,
     #[command(flatten)]
     common: Common,
 }
 
-fn level(text: &str) -> Result<Level, String> {
-    text.parse().map_err(|why| format!("the log level {why}"))
+fn parse_log_level(text: &str) -> Result<Level, String> {
+    text.parse().map_err(|reason| format!("the log level {reason}"))
 }
 
 impl LogLevel {
+    /// Applies the change, if any, to each selected node, and prints their levels.
     pub(super) async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let (info, _) = client.describe_health().await?;
@@ -38,8 +39,8 @@ impl LogLevel {
         if let Some(id) = self.node {
             nodes.retain(|node| node.0 == id);
             if nodes.is_empty() {
-                let why = format!("there is no node {id}: corelog cluster info lists them");
-                return Err(Failure::refused(why));
+                let message = format!("there is no node {id}: 'corelog cluster info' lists the nodes");
+                return Err(Failure::refused(message));
             }
         }
         let mut levels = Vec::new();
@@ -62,8 +63,8 @@ impl LogLevel {
         outcomes(levels.len(), &failed, "node")
     }
 
-    /// The level that the node has afterwards.
-    async fn ask(&self, client: &Client, node: NodeId) -> Result<String, Error> {
+    /// Sets or resets the node's log level if the flags request it. Returns the level afterwards.
+    async fn ask/*>apply_to_node*/(&self, client: &Client, node: NodeId) -> Result<String, Error> {
         let logger = ConfigResource::BrokerLogger(node);
         let change = match self.level {
             Some(level) => Some(ConfigChange::Set(ROOT.into(), level.to_string())),

@@ -1,4 +1,4 @@
-//! `corelog man-pages`.
+//! `corelog man-pages`: generates man pages from the help texts.
 
 use std::fs::File;
 use std::io;
@@ -14,22 +14,24 @@ use super::common::{Failure, run};
 /// Write the help of each command as a page for man(1).
 #[derive(Args)]
 #[command(after_help = "For example: corelog man-pages /usr/local/share/man/man1")]
-pub(crate) struct ManPages {
-    /// The folder for the pages. It is made if it is missing.
+pub(crate) struct ManPages/*>ManPagesArgs*/ {
+    /// The directory for the pages. It is created if it is missing.
     dir: PathBuf,
 }
 
 impl ManPages {
+    /// Writes the man pages of `command` and of all its subcommands.
     pub(crate) fn run(self, command: clap::Command) -> ExitCode {
         let mut command = command.disable_help_subcommand(true);
         command.build();
         let written = std::fs::create_dir_all(&self.dir)
             .and_then(|()| write_pages(&command, &self.dir))
-            .map_err(|e| Failure::refused(format!("write to {}: {e}", self.dir.display())));
+            .map_err(|e| Failure::refused(format!("cannot write to {}: {e}", self.dir.display())));
         run(async move { written })
     }
 }
 
+/// Writes the man page of `command`, and recursively those of its visible subcommands.
 fn write_pages(command: &clap::Command, dir: &Path) -> io::Result<()> {
     let page = Man::new(command.clone().after_help(None::<&'static str>));
     let mut file = File::create(dir.join(page.get_filename()))?;
@@ -37,12 +39,13 @@ fn write_pages(command: &clap::Command, dir: &Path) -> io::Result<()> {
     if let Some(text) = command.get_after_help() {
         notes(&text.to_string()).to_writer(&mut file)?;
     }
-    let mut shown = command.get_subcommands().filter(|one| !one.is_hide_set());
-    shown.try_for_each(|one| write_pages(one, dir))
+    let mut shown = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
+    shown.try_for_each(|subcommand| write_pages(subcommand, dir))
 }
 
-/// The text after the options. An indented line is an example, or a name and its meaning with two spaces between them.
-fn notes(text: &str) -> Roff {
+/// Renders the text after the options as the section NOTES. An indented line is an example, or a
+/// name and its meaning with two spaces between them.
+fn notes/*>notes_section*/(text: &str) -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", ["NOTES"]);
     for line in text.lines() {

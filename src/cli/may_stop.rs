@@ -1,7 +1,7 @@
-//! `corelog cluster may-stop`.
+//! `corelog cluster may-stop`: checks whether a node can be stopped safely.
 //!
-//! The broker gives the verdict. Apache Kafka and corelog before 0.2.0 give none, so there this command judges by the
-//! metadata of one broker.
+//! The broker gives the verdict. Apache Kafka and corelog before 0.2.0 give none, so there this
+//! command derives it from the metadata of one broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,57 +18,61 @@ use super::common::{Common, EXIT_REFUSED, Failure, print, print_json};
 use super::health::first_named;
 use super::start::now;
 
-/// Leaders look at their replicas once a second: so long after a node has come back, they may not have said yet that its
-/// replicas are out of sync.
-const NEW_MAX: Duration = Duration::from_secs(3);
+/// The time after a node's return during which the ISRs may be stale. Leaders check their replicas
+/// once per second, and may not have reported yet that the node is out of sync.
+const NEW_MAX/*>REJOIN_GRACE_PERIOD*/: Duration = Duration::from_secs(3);
 
-/// As brokers call the log of their metadata.
-const METADATA_NAME: &str = "__cluster_metadata";
+/// The topic name under which brokers report the metadata log.
+const METADATA_NAME/*>METADATA_TOPIC*/: &str = "__cluster_metadata";
 
-/// Say whether a node may be stopped now without harm: exit code 0 if so, 1 if not, 3 if no broker was reached.
+/// Check whether a node can be stopped safely now. Exits with 0 if so, 1 if not, and 3 if no broker
+/// was reached.
 #[derive(Args)]
-pub(super) struct MayStop {
+pub(super) struct MayStop/*>MayStopArgs*/ {
     /// The node's id: 'corelog cluster info' shows it.
     #[arg(value_name = "NODE")]
     id: i32,
-    /// Say yes although partitions pause that can't do without any of their nodes: those with one or two replicas, or
-    /// whose min.insync.replicas asks for all. Their other replicas must be in sync.
+    /// Accept that partitions which need all their replicas pause: those with one or two replicas,
+    /// or whose min.insync.replicas requires all. Their other replicas must be in sync.
     #[arg(long)]
     accept_pause: bool,
     #[command(flatten)]
     common: Common,
 }
 
-/// What is known of a cluster whose brokers give no verdict.
-struct Known {
+/// The cluster state from which `may-stop` derives its verdict if the brokers give none.
+struct Known/*>StopCheckSnapshot*/ {
     health: ClusterHealth,
     metadata: Metadata,
     moves: Vec<PartitionMove>,
+    /// The members of the controller quorum.
     voters: Vec<NodeId>,
-    /// By topic: how many replicas must be in sync for acks=all.
+    /// Each topic's `min.insync.replicas`.
     min_in_sync: BTreeMap<String, usize>,
 }
 
-/// What would become of a partition without the node.
+/// The way in which stopping a node would harm a partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Harm {
+enum Harm/*>StopImpact*/ {
+    /// The node has the partition's only replica.
     OnlyReplica,
-    /// Nobody says which of its replicas are in sync, and this one may be needed to elect a leader.
+    /// The partition is offline, so its ISR is unknown. The node may be needed to elect a leader.
     NoLeader,
-    /// So few of its replicas would be in sync: no majority.
+    /// The remaining in-sync replicas would not be a majority.
     NoQuorum {
         in_sync: usize,
         replicas: usize,
     },
-    /// A majority, but fewer than `min.insync.replicas`.
-    TooFew {
+    /// The remaining in-sync replicas would be a majority, but fewer than `min.insync.replicas`.
+    TooFew/*>BelowMinIsr*/ {
         in_sync: usize,
         replicas: usize,
-        least: usize,
+        least/*>min_in_sync*/: usize,
     },
 }
 
 impl MayStop {
+    /// Prints the verdict with its reasons, and fails if the node must not be stopped.
     pub(super) async fn run(self) -> Result<(), Failure> {
         let node = NodeId(self.id);
         let client = self.common.client().await?;
@@ -96,12 +100,12 @@ impl MayStop {
         } else if reasons.is_empty() {
             let pauses: String = pauses
                 .iter()
-                .map(|why| format!("  accepted: {why}\n"))
+                .map(|pause| format!("  accepted: {pause}\n"))
                 .collect();
             print(&format!("yes: node {node} may be stopped\n{pauses}"))?;
         } else {
             let hint = if could_accept {
-                "Waiting doesn't change that. Add replicas, or ask with --accept-pause.\n"
+                "Waiting doesn't change that. Add replicas, or run this with --accept-pause.\n"
             } else {
                 ""
             };
@@ -110,7 +114,7 @@ impl MayStop {
         if reasons.is_empty() {
             Ok(())
         } else {
-            // What forbids it was printed already.
+            // The reasons were printed above.
             Err(Failure {
                 code: EXIT_REFUSED,
                 message: String::new(),
@@ -121,32 +125,37 @@ impl MayStop {
 }
 
 impl Known {
-    async fn obstacles_of(client: &Client, node: NodeId) -> Result<Vec<StopObstacle>, Failure> {
-        let known = Self::ask(client, node).await?;
-        if known.health.nodes.iter().all(|known| known.node != node) {
+    /// Fetches the cluster's state, and returns the reasons not to stop `node`. Fails if there is
+    /// no such node.
+    async fn obstacles_of/*>fetch_obstacles*/(client: &Client, node: NodeId) -> Result<Vec<StopObstacle>, Failure> {
+        let snapshot = Self::ask(client, node).await?;
+        if snapshot.health.nodes.iter().all(|status| status.node != node) {
             return Err(Failure {
                 hint: Some("'corelog cluster info' shows the nodes.".to_owned()),
                 ..Failure::usage(format!("the cluster has no node {node}"))
             });
         }
-        Ok(known.obstacles(node, known.health.now.unwrap_or_else(now)))
+        Ok(snapshot.obstacles(node, snapshot.health.now.unwrap_or_else(now)))
     }
 
+    /// Returns the messages of all obstacles.
     #[cfg(test)]
     fn reasons(&self, node: NodeId, now: TimestampMs) -> Vec<String> {
         let obstacles = self.obstacles(node, now).into_iter();
         obstacles.map(|obstacle| obstacle.message).collect()
     }
 
-    async fn ask(client: &Client, node: NodeId) -> Result<Self, Failure> {
+    /// Fetches the cluster's state, with `min.insync.replicas` of the topics that have a replica on
+    /// `node`.
+    async fn ask/*>fetch*/(client: &Client, node: NodeId) -> Result<Self, Failure> {
         let moves = client.moves().await?;
         let voters = client.metadata_voters().await?;
         let metadata = client.metadata(TopicFilter::All).await?;
-        // Last: a node that has gone since is known to be gone.
+        // Fetched after the metadata, so that a node that went down meanwhile is seen as down.
         let health = client.health().await?;
-        let is_there = |partition: &PartitionMetadata| partition.replicas.contains(&node);
+        let is_on_node = |partition: &PartitionMetadata| partition.replicas.contains(&node);
         let topics = metadata.topics.iter();
-        let topics = topics.filter(|(_, topic)| topic.partitions.values().any(is_there));
+        let topics = topics.filter(|(_, topic)| topic.partitions.values().any(is_on_node));
         let topics: Vec<&str> = topics.map(|(name, _)| name.as_str()).collect();
         let settings = client
             .topics_setting(&topics, "min.insync.replicas")
@@ -154,7 +163,7 @@ impl Known {
         let settings = settings.into_iter();
         Ok(Self {
             min_in_sync: settings
-                .map(|(topic, least)| (topic, least.parse().unwrap_or(1)))
+                .map(|(topic, min_in_sync)| (topic, min_in_sync.parse().unwrap_or(1)))
                 .collect(),
             health,
             metadata,
@@ -163,96 +172,100 @@ impl Known {
         })
     }
 
-    /// Whether a node would be there after another one has stopped.
-    fn is_left(&self, node: NodeId, stopped: NodeId) -> bool {
+    /// Returns whether `node` would still be reachable after `stopped` has stopped.
+    fn is_left/*>remains_up*/(&self, node: NodeId, stopped: NodeId) -> bool {
         let mut nodes = self.health.nodes.iter();
-        // Apache Kafka doesn't name those that are gone.
-        node != stopped && nodes.any(|known| known.node == node && known.is_reachable)
+        // Apache Kafka doesn't list the nodes that are down.
+        node != stopped && nodes.any(|status| status.node == node && status.is_reachable)
     }
 
-    /// What forbids to stop the node: a sentence for each kind of harm.
+    /// Returns the reasons not to stop the node, one per kind of impact.
     fn obstacles(&self, node: NodeId, now: TimestampMs) -> Vec<StopObstacle> {
-        let passing = |message| StopObstacle {
+        let temporary = |message| StopObstacle {
             message,
             is_by_design: false,
         };
-        let mut reasons: Vec<StopObstacle> = self.unsettled(node, now).map(passing).collect();
+        let mut reasons: Vec<StopObstacle> = self.unsettled(node, now).map(temporary).collect();
         reasons.extend(self.metadata_harm(node));
-        let mut harmed: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
+        let mut by_impact: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
         let mut replicas = BTreeSet::new();
         for (name, topic) in &self.metadata.topics {
-            let least = self.min_in_sync.get(name).copied().unwrap_or(1);
+            let min_in_sync = self.min_in_sync.get(name).copied().unwrap_or(1);
             for (index, partition) in &topic.partitions {
                 if !partition.replicas.contains(&node) {
                     continue;
                 }
                 replicas.insert(TopicPartition::new(name.as_str(), *index));
-                if let Some(harm) =
-                    Harm::of(partition, least, |replica| self.is_left(replica, node))
+                if let Some(impact) =
+                    Harm::of(partition, min_in_sync, |replica| self.is_left(replica, node))
                 {
-                    harmed
-                        .entry(harm)
+                    by_impact
+                        .entry(impact)
                         .or_default()
                         .push(format!("{name}-{index}"));
                 }
             }
         }
-        reasons.extend(harmed.iter().map(|(harm, partitions)| StopObstacle {
-            message: harm.tell(partitions),
-            is_by_design: harm.is_by_design(),
+        reasons.extend(by_impact.iter().map(|(impact, partitions)| StopObstacle {
+            message: impact.tell(partitions),
+            is_by_design: impact.is_by_design(),
         }));
-        let moving = self.moves.iter().filter(|one| {
-            let mut nodes = one.adding.iter().chain(&one.removing);
-            replicas.contains(&one.partition) || nodes.any(|moving| *moving == node)
+        let moving = self.moves.iter().filter(|reassignment| {
+            let mut nodes = reassignment.adding.iter().chain(&reassignment.removing);
+            replicas.contains(&reassignment.partition) || nodes.any(|moving| *moving == node)
         });
         let moving =
-            moving.map(|one| format!("{}-{}", one.partition.topic, one.partition.partition));
+            moving.map(|reassignment| format!("{}-{}", reassignment.partition.topic, reassignment.partition.partition));
         let moving: Vec<String> = moving.collect();
         if !moving.is_empty() {
             let names = first_named(&moving, 0);
-            reasons.push(passing(format!("still being reassigned: {names}")));
+            reasons.push(temporary(format!("still being reassigned: {names}")));
         }
         reasons
     }
 
-    /// Of nodes that were away just now, nobody may have said yet what they lack. Older nodes don't tell the time, and clocks
-    /// of machines differ: so a time to come counts only if it is near.
-    fn unsettled(&self, node: NodeId, now: TimestampMs) -> impl Iterator<Item = String> {
+    /// Returns a message for each other node that became reachable so recently that the ISRs may be
+    /// stale.
+    ///
+    /// Older nodes don't report their time, and the clocks of machines differ. So a time in the
+    /// future counts too, but only if it is near.
+    fn unsettled/*>recent_rejoin_reasons*/(&self, node: NodeId, now: TimestampMs) -> impl Iterator<Item = String> {
         let others = self.health.nodes.iter();
         let others = others.filter(move |other| other.node != node && other.is_reachable);
-        let new = others.filter(move |other| {
+        let rejoined = others.filter(move |other| {
             let since = other.since.map(|since| now.0.abs_diff(since.0));
             since.is_some_and(|ms| Duration::from_millis(ms) < NEW_MAX)
         });
-        new.map(|other| {
+        rejoined.map(|other| {
             let id = other.node;
-            format!("node {id} was not heard before just now: ask again in a few seconds")
+            format!("node {id} has only just become reachable: try again in a few seconds")
         })
     }
 
-    fn metadata_harm(&self, node: NodeId) -> Option<StopObstacle> {
+    /// Returns an obstacle if the controller quorum would lose its majority without the node.
+    fn metadata_harm/*>controller_quorum_obstacle*/(&self, node: NodeId) -> Option<StopObstacle> {
         if !self.voters.contains(&node) {
             return None;
         }
-        let lacking = self.health.lacking.iter();
-        let metadata = lacking.filter(|lacking| lacking.topic == METADATA_NAME);
-        let late: Vec<NodeId> = metadata
-            .flat_map(|lacking| lacking.behind.iter().map(|replica| replica.node))
+        let unhealthy = self.health.lacking.iter();
+        let metadata = unhealthy.filter(|unhealthy| unhealthy.topic == METADATA_NAME);
+        let out_of_sync: Vec<NodeId> = metadata
+            .flat_map(|unhealthy| unhealthy.behind.iter().map(|replica| replica.node))
             .collect();
-        let left = self.voters.iter();
-        let left = left.filter(|voter| self.is_left(**voter, node) && !late.contains(voter));
-        let left = left.count();
-        let all = self.voters.len();
-        (left <= all / 2).then(|| {
-            let whole = if late.is_empty() {
+        let remaining = self.voters.iter();
+        let remaining = remaining.filter(|voter| self.is_left(**voter, node) && !out_of_sync.contains(voter));
+        let remaining = remaining.count();
+        let total = self.voters.len();
+        (remaining <= total / 2).then(|| {
+            let suffix = if out_of_sync.is_empty() {
                 ""
             } else {
-                " and have all of it"
+                " and in sync"
             };
             let message = format!(
-                "the controller quorum would be lost: {left} of {all} voters would be there{whole}"
+                "the controller quorum would be lost: {remaining} of {total} voters would be available{suffix}"
             );
-            let is_by_design = left + 1 == all;
+            let is_by_design = remaining + 1 == total;
             StopObstacle {
                 message,
                 is_by_design,
@@ -262,34 +275,36 @@ impl Known {
 }
 
 impl Harm {
-    /// `is_left` says whether a node would be there; `least` is `min.insync.replicas`.
-    fn of(
+    /// Returns how the partition would be harmed if only the nodes that pass `remains_up` were
+    /// left. `min_in_sync` is its `min.insync.replicas`.
+    fn of/*>assess*/(
         partition: &PartitionMetadata,
-        least: usize,
-        is_left: impl Fn(NodeId) -> bool,
+        min_in_sync: usize,
+        remains_up: impl Fn(NodeId) -> bool,
     ) -> Option<Self> {
         let replicas = partition.replicas.len();
         let in_sync = partition
             .in_sync
             .iter()
-            .filter(|replica| is_left(**replica));
+            .filter(|replica| remains_up(**replica));
         let in_sync = in_sync.count();
-        // The broker asks for no more than there are.
-        let least = least.min(replicas);
+        // The broker caps `min.insync.replicas` at the number of replicas.
+        let min_in_sync = min_in_sync.min(replicas);
         match in_sync {
             _ if replicas == 1 => Some(Self::OnlyReplica),
             _ if partition.leader.is_none() => Some(Self::NoLeader),
             _ if in_sync <= replicas / 2 => Some(Self::NoQuorum { in_sync, replicas }),
-            _ if in_sync < least => Some(Self::TooFew {
+            _ if in_sync < min_in_sync => Some(Self::TooFew {
                 in_sync,
                 replicas,
-                least,
+                least: min_in_sync,
             }),
             _ => None,
         }
     }
 
-    /// All other replicas are in sync, so waiting doesn't help.
+    /// Returns whether the impact remains with all other replicas in sync, so that waiting doesn't
+    /// help.
     fn is_by_design(&self) -> bool {
         match *self {
             Self::OnlyReplica => true,
@@ -301,19 +316,20 @@ impl Harm {
         }
     }
 
-    fn tell(&self, partitions: &[String]) -> String {
+    /// Formats the message about this impact on `partitions`.
+    fn tell/*>describe*/(&self, partitions: &[String]) -> String {
         let names = first_named(partitions, 0);
         match self {
             Self::OnlyReplica => format!("the node has the only replica of {names}"),
             Self::NoLeader => format!(
-                "offline: {names}; ask again once there is a leader, or see 'corelog cluster recover'"
+                "offline: {names}; try again once there is a leader, or see 'corelog cluster recover'"
             ),
             Self::NoQuorum { in_sync, replicas } => format!(
                 "{names} would lose the quorum: {in_sync} of {replicas} replicas would be in sync"
             ),
-            Self::TooFew { in_sync, least, .. } => format!(
+            Self::TooFew { in_sync, least: min_in_sync, .. } => format!(
                 "{names} would refuse acks=all: the ISR would have {in_sync}, and \
-                 min.insync.replicas is {least}"
+                 min.insync.replicas is {min_in_sync}"
             ),
         }
     }

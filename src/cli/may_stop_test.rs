@@ -5,7 +5,7 @@ use super::*;
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
 
-/// Three voters, and a topic with so many replicas per partition.
+/// Returns a cluster of three voters, with a topic whose partitions have these replicas.
 fn cluster(replicas: &[&[i32]]) -> Known {
     let nodes = (1..=3).map(|id| NodeHealth {
         node: NodeId(id),
@@ -47,10 +47,10 @@ fn cluster(replicas: &[&[i32]]) -> Known {
     }
 }
 
-/// Whether node 1 may stop.
+/// Asserts the reasons why node 1 must not stop.
 #[track_caller]
-fn check(known: &Known, forbidden_by: &[&str]) {
-    assert_eq!(known.reasons(NodeId(1), NOW), forbidden_by);
+fn check(snapshot: &Known, forbidden_by: &[&str]) {
+    assert_eq!(snapshot.reasons(NodeId(1), NOW), forbidden_by);
 }
 
 #[test]
@@ -60,18 +60,18 @@ fn one_of_three_replicas_may_go() {
 
 #[test]
 fn partitions_that_need_the_node_are_named_by_their_reason() {
-    let mut known = cluster(&[&[1], &[1, 2], &[1], &[3, 1], &[1], &[1], &[2]]);
+    let mut snapshot = cluster(&[&[1], &[1, 2], &[1], &[3, 1], &[1], &[1], &[2]]);
     check(
-        &known,
+        &snapshot,
         &[
             "the node has the only replica of t-0, t-2, t-4 and 1 more",
             "t-1, t-3 would lose the quorum: 1 of 2 replicas would be in sync",
         ],
     );
-    known = cluster(&[&[1, 2, 3]]);
-    known.min_in_sync.insert("t".to_owned(), 3);
+    snapshot = cluster(&[&[1, 2, 3]]);
+    snapshot.min_in_sync.insert("t".to_owned(), 3);
     check(
-        &known,
+        &snapshot,
         &["t-0 would refuse acks=all: the ISR would have 2, and min.insync.replicas is 3"],
     );
 }
@@ -79,47 +79,47 @@ fn partitions_that_need_the_node_are_named_by_their_reason() {
 #[test]
 fn a_replica_that_is_out_of_sync_or_lost_does_not_count() {
     let lost = "t-0 would lose the quorum: 1 of 3 replicas would be in sync";
-    let mut known = cluster(&[&[1, 2, 3]]);
-    let topic = known.metadata.topics.get_mut("t").unwrap();
+    let mut snapshot = cluster(&[&[1, 2, 3]]);
+    let topic = snapshot.metadata.topics.get_mut("t").unwrap();
     let partition = topic.partitions.get_mut(&PartitionIndex(0)).unwrap();
     partition.in_sync.pop();
-    check(&known, &[lost]);
-    // It is known to be lost before the metadata says so of its replicas.
-    known = cluster(&[&[1, 2, 3]]);
-    known.health.nodes[2].is_reachable = false;
-    let metadata = "the controller quorum would be lost: 1 of 3 voters would be there";
-    check(&known, &[metadata, lost]);
-    // Then the lost one may stop.
-    assert!(known.reasons(NodeId(3), NOW).is_empty());
+    check(&snapshot, &[lost]);
+    // The health reports the node as unreachable before its replicas leave the ISR.
+    snapshot = cluster(&[&[1, 2, 3]]);
+    snapshot.health.nodes[2].is_reachable = false;
+    let metadata = "the controller quorum would be lost: 1 of 3 voters would be available";
+    check(&snapshot, &[metadata, lost]);
+    // The unreachable node itself may stop.
+    assert!(snapshot.reasons(NodeId(3), NOW).is_empty());
 }
 
 #[test]
 fn a_node_that_has_just_come_back_is_waited_for() {
-    let new = "node 2 was not heard before just now: ask again in a few seconds";
-    let mut known = cluster(&[&[1, 2, 3]]);
+    let message = "node 2 has only just become reachable: try again in a few seconds";
+    let mut snapshot = cluster(&[&[1, 2, 3]]);
     for (since, forbidden) in [
         (-5_000, false),
         (-2_000, true),
         (2_000, true),
         (60_000, false),
     ] {
-        known.health.nodes[1].since = Some(TimestampMs(NOW.0 + since));
-        let expected = [new];
-        check(&known, if forbidden { &expected } else { &[] });
+        snapshot.health.nodes[1].since = Some(TimestampMs(NOW.0 + since));
+        let expected = [message];
+        check(&snapshot, if forbidden { &expected } else { &[] });
     }
 }
 
 #[test]
 fn moves_that_concern_the_node_are_waited_for() {
-    let mut known = cluster(&[&[1, 2, 3], &[2], &[2]]);
-    let one = |partition, adding, removing| PartitionMove {
+    let mut snapshot = cluster(&[&[1, 2, 3], &[2], &[2]]);
+    let reassignment = |partition, adding, removing| PartitionMove {
         partition: TopicPartition::new("t", PartitionIndex(partition)),
         adding: vec![NodeId(adding)],
         removing: vec![NodeId(removing)],
         reason: None,
     };
-    known.moves = vec![one(2, 3, 2)];
-    check(&known, &[]);
-    known.moves.extend([one(0, 4, 3), one(1, 1, 2)]);
-    check(&known, &["still being reassigned: t-0, t-1"]);
+    snapshot.moves = vec![reassignment(2, 3, 2)];
+    check(&snapshot, &[]);
+    snapshot.moves.extend([reassignment(0, 4, 3), reassignment(1, 1, 2)]);
+    check(&snapshot, &["still being reassigned: t-0, t-1"]);
 }

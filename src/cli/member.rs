@@ -1,4 +1,5 @@
-//! A member of a group, for `corelog consume -g`: it reads what the broker assigns to it.
+//! The group consumer of `corelog consume -g`, which reads the partitions that the coordinator
+//! assigns to it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -12,29 +13,39 @@ use tokio::time::{Instant, timeout_at};
 
 use super::common::{Failure, has_code, topics_named};
 
-/// How far this member is in a partition that it was given.
-struct Place {
-    /// A topic that was deleted and made again is another one, of which nothing was read.
-    topic: TopicId,
-    /// Behind the last record that the caller is done with.
+/// The member epoch of a heartbeat that joins the group.
+const JOIN_EPOCH: i32 = 0;
+/// The member epoch of a heartbeat that leaves the group.
+const LEAVE_EPOCH: i32 = -1;
+
+/// The position and the committed offset of this member in an assigned partition.
+struct Place/*>PartitionProgress*/ {
+    /// The id of the topic that was read. A recreated topic has another id, and the position
+    /// doesn't apply to it.
+    topic/*>topic_id*/: TopicId,
+    /// The offset after the last record that the caller has processed.
     position: Offset,
-    /// What the coordinator has acknowledged.
+    /// The last committed offset that the coordinator has acknowledged.
     committed: Option<Offset>,
 }
 
-pub(super) struct Member {
+/// A member of a consumer group (KIP-848). It sends heartbeats, reads its assigned partitions, and
+/// commits what the caller has processed.
+pub(super) struct Member/*>GroupConsumer*/ {
     client: Client,
     group: String,
     topics: Vec<String>,
     options: ConsumerOptions,
-    /// Where to begin in a partition of which the group has committed nothing.
-    first: Start,
+    /// The start position in a partition without a committed offset.
+    first/*>default_start*/: Start,
     member: GroupMember,
-    places: BTreeMap<TopicPartition, Place>,
+    /// The progress in each partition that this member owns.
+    places/*>progress*/: BTreeMap<TopicPartition, Place>,
+    /// The consumer of the assigned partitions. `None` if there are none, or if it must be rebuilt.
     consumer: Option<Consumer>,
-    next_beat: Instant,
-    /// Other partitions were assigned while the caller was busy.
-    has_news: bool,
+    next_beat/*>next_heartbeat*/: Instant,
+    /// Whether the assignment changed while the caller was busy with records.
+    has_news/*>has_new_assignment*/: bool,
 }
 
 impl Member {
@@ -43,17 +54,17 @@ impl Member {
         group: String,
         topics: Vec<String>,
         options: ConsumerOptions,
-        first: Start,
+        default_start: Start,
     ) -> Self {
         Self {
             client,
             group,
             topics,
             options,
-            first,
+            first: default_start,
             member: GroupMember {
                 id: format!("corelog-{:016x}", entropy()),
-                epoch: 0,
+                epoch: JOIN_EPOCH,
             },
             places: BTreeMap::new(),
             consumer: None,
@@ -62,21 +73,24 @@ impl Member {
         }
     }
 
-    /// The next records. The caller is done with all that came before; the next heartbeat commits it.
-    /// Returns nothing from time to time. Cancel-safe: what was not returned is not committed.
+    /// Returns the next records, or none when a heartbeat is due. All earlier records count as
+    /// processed, and are committed with the next heartbeat.
+    ///
+    /// Cancel-safe: records that were not returned are not committed.
     pub(super) async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, Failure> {
-        let has_news = std::mem::take(&mut self.has_news);
-        if has_news {
-            // The caller may have left the rest of what it got.
+        let has_new_assignment = std::mem::take(&mut self.has_news);
+        if has_new_assignment {
+            // The caller may have dropped the rest of its records, so the consumer's positions may
+            // be too far ahead.
             self.consumer = None;
         }
         self.pass();
-        if (has_news || Instant::now() >= self.next_beat)
+        if (has_new_assignment || Instant::now() >= self.next_beat)
             && let Some(assigned) = self.beat().await?
             && self.is_news(&assigned)
         {
             self.take(assigned).await?;
-            // What it let go of, others wait for.
+            // Acknowledge at once: other members wait for the revoked partitions.
             self.next_beat = Instant::now();
         }
         let Some(consumer) = &mut self.consumer else {
@@ -86,22 +100,21 @@ impl Member {
         let Ok(records) = timeout_at(self.next_beat, consumer.poll()).await else {
             return Ok(Vec::new());
         };
-        let known = self.client.known();
-        if self.places.iter().all(|(p, at)| at.is_in(p, &known)) {
+        let metadata = self.client.known();
+        if self.places.iter().all(|(p, progress)| progress.is_in(p, &metadata)) {
             return Ok(records?);
         }
-        // These may be of a topic that was made again, read from where the old one was left. The
-        // coordinator says with the next heartbeat what there is to read.
+        // These records may be from a recreated topic, read at the position in the old one. The
+        // next heartbeat returns what to read.
         self.consumer = None;
         Ok(Vec::new())
     }
 
-    /// Stays in the group while the caller is busy with records, and commits what it is done with.
-    /// Cancel-safe.
+    /// Sends heartbeats and commits processed records while the caller is busy. Cancel-safe.
     ///
     /// # Errors
-    /// It returns only with one.
-    pub(super) async fn stay(&mut self) -> Result<Infallible, Failure> {
+    /// If a commit or a heartbeat fails. It never returns otherwise.
+    pub(super) async fn stay/*>keep_alive*/(&mut self) -> Result<Infallible, Failure> {
         loop {
             tokio::time::sleep_until(self.next_beat).await;
             if let Some(assigned) = self.beat().await? {
@@ -110,46 +123,48 @@ impl Member {
         }
     }
 
-    /// Whether the caller is to go on with records of this partition. If not, it polls: the group waits
-    /// for that, and reads the rest again.
-    pub(super) fn has(&self, partition: &TopicPartition) -> bool {
+    /// Returns whether the caller may continue with records of this partition. If not, the caller
+    /// must poll: the rebalance waits for that, and the unprocessed records are read again.
+    pub(super) fn has/*>may_process*/(&self, partition: &TopicPartition) -> bool {
         !self.has_news && self.places.contains_key(partition)
     }
 
-    /// These were given to whom they are for.
-    pub(super) fn done(&mut self, record: &ConsumedRecord) {
-        if let Some(place) = self.places.get_mut(&*record.partition) {
-            place.position = record.offset.plus(1);
+    /// Moves the position past `record`, so that the next commit includes it.
+    pub(super) fn done/*>mark_processed*/(&mut self, record: &ConsumedRecord) {
+        if let Some(progress) = self.places.get_mut(&*record.partition) {
+            progress.position = record.offset.plus(1);
         }
     }
 
-    /// Passes over what brings no records, such as the ends of transactions.
-    fn pass(&mut self) {
+    /// Adopts the consumer's positions, to skip offsets that yield no records, such as transaction
+    /// markers.
+    fn pass/*>sync_positions*/(&mut self) {
         let Some(consumer) = &self.consumer else {
             return;
         };
-        for (partition, place) in &mut self.places {
-            place.position = consumer.position(partition).unwrap_or(place.position);
+        for (partition, progress) in &mut self.places {
+            progress.position = consumer.position(partition).unwrap_or(progress.position);
         }
     }
 
-    /// Commits, and says that it is there. What is assigned to it now, if that was told.
-    async fn beat(&mut self) -> Result<Option<Vec<TopicPartition>>, Failure> {
+    /// Commits, and sends a heartbeat. Returns the assignment if the response has one. A fenced
+    /// member drops its partitions, and joins again with the next heartbeat.
+    async fn beat/*>heartbeat*/(&mut self) -> Result<Option<Vec<TopicPartition>>, Failure> {
         self.commit().await?;
         let owned = self.owned();
-        let beat = self
+        let request = self
             .client
             .group_heartbeat(&self.group, &self.member, &self.topics, &owned);
-        match beat.await {
-            Ok(told) => {
-                self.next_beat = Instant::now() + told.interval;
-                self.member.epoch = told.epoch;
-                Ok(told.assigned)
+        match request.await {
+            Ok(response) => {
+                self.next_beat = Instant::now() + response.interval;
+                self.member.epoch = response.epoch;
+                Ok(response.assigned)
             }
             Err(error) if is_lost(&error) => {
                 self.consumer = None;
                 self.places.clear();
-                self.member.epoch = 0;
+                self.member.epoch = JOIN_EPOCH;
                 Ok(None)
             }
             Err(error) if error.is_retriable() => {
@@ -160,37 +175,39 @@ impl Member {
         }
     }
 
-    fn is_news(&self, assigned: &[TopicPartition]) -> bool {
-        let known = self.client.known();
-        let stays = |p: &TopicPartition| self.places.get(p).is_some_and(|at| at.is_in(p, &known));
-        let all_stay = assigned.len() == self.places.len() && assigned.iter().all(stays);
-        !all_stay || self.consumer.is_none() && !assigned.is_empty()
+    /// Returns whether `assigned` differs from the current assignment, or its consumer was dropped.
+    fn is_news/*>needs_new_consumer*/(&self, assigned: &[TopicPartition]) -> bool {
+        let metadata = self.client.known();
+        let is_retained = |p: &TopicPartition| self.places.get(p).is_some_and(|progress| progress.is_in(p, &metadata));
+        let is_unchanged = assigned.len() == self.places.len() && assigned.iter().all(is_retained);
+        !is_unchanged || self.consumer.is_none() && !assigned.is_empty()
     }
 
-    fn owned(&self) -> Vec<(TopicId, Vec<i32>)> {
+    /// Returns the owned partitions by topic id, for a heartbeat.
+    fn owned/*>owned_partitions*/(&self) -> Vec<(TopicId, Vec<i32>)> {
         let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
-        for (partition, place) in &self.places {
-            let of = topics.entry(place.topic).or_default();
-            of.push(partition.partition.0);
+        for (partition, progress) in &self.places {
+            let indexes = topics.entry(progress.topic).or_default();
+            indexes.push(partition.partition.0);
         }
         topics.into_iter().collect()
     }
 
-    /// Reads these from now on: partitions that stay from where they are, others from where the group
-    /// is. Nothing changes before all of it is known.
-    async fn take(&mut self, assigned: Vec<TopicPartition>) -> Result<(), Failure> {
+    /// Starts to consume `assigned`: retained partitions from their position, and new ones from the
+    /// group's committed offset. The state changes only after all requests have succeeded.
+    async fn take/*>apply_assignment*/(&mut self, assigned: Vec<TopicPartition>) -> Result<(), Failure> {
         if assigned.is_empty() {
             self.consumer = None;
             self.places.clear();
             return Ok(());
         }
         let committed = self.client.committed(&self.group).await?;
-        let known = self.client.known();
+        let metadata = self.client.known();
         let mut starts = Vec::with_capacity(assigned.len());
         for partition in assigned {
-            let place = self.places.get(&partition);
-            let stays = place.filter(|place| place.is_in(&partition, &known));
-            let offset = stays.map(|place| place.position);
+            let progress = self.places.get(&partition);
+            let retained = progress.filter(|progress| progress.is_in(&partition, &metadata));
+            let offset = retained.map(|progress| progress.position);
             let start = match offset.or_else(|| committed.get(&partition).copied()) {
                 Some(offset) => Start::Offset(offset),
                 None => self.first,
@@ -199,49 +216,51 @@ impl Member {
         }
         let partitions: Vec<_> = starts.iter().map(|start| start.partition.clone()).collect();
         let consumer = Consumer::assign(&self.client, self.options.clone(), starts).await?;
-        let place = |partition: TopicPartition| {
-            let topic = known.topics.get(&partition.topic);
-            let place = Place {
+        let with_progress = |partition: TopicPartition| {
+            let topic = metadata.topics.get(&partition.topic);
+            let progress = Place {
                 topic: topic.map_or(TopicId::ZERO, |topic| topic.id),
                 position: consumer.position(&partition).unwrap_or_default(),
                 committed: committed.get(&partition).copied(),
             };
-            (partition, place)
+            (partition, progress)
         };
-        self.places = partitions.into_iter().map(place).collect();
+        self.places = partitions.into_iter().map(with_progress).collect();
         self.consumer = Some(consumer);
         Ok(())
     }
 
-    /// Commits where this member is in all of its partitions, also in those that brought nothing yet:
-    /// who reads them next goes on there. An offset counts as committed once that is acknowledged. Of
-    /// a member that was replaced, another one reads it again.
+    /// Commits the position in each partition where it differs from the committed offset.
+    ///
+    /// That includes partitions that had no records yet, so that their next reader continues there.
+    /// An offset counts as committed once it is acknowledged. If this member was fenced, another
+    /// one reads its records again.
     async fn commit(&mut self) -> Result<(), Failure> {
-        let mut places = self.places.values();
-        if places.all(|place| place.committed == Some(place.position)) {
+        let mut partitions = self.places.values();
+        if partitions.all(|progress| progress.committed == Some(progress.position)) {
             return Ok(());
         }
-        // A commit names topics. One that was just made again would get an offset of the old one, and
-        // the group would miss what is before it.
+        // Refresh the topic ids first, because a commit identifies topics by name. A recreated
+        // topic would get an offset of the old one, and the group would skip the records before it.
         let names: Vec<&str> = self.topics.iter().map(String::as_str).collect();
         self.client.metadata(TopicFilter::Named(&names)).await?;
-        let known = self.client.known();
-        let news = self.places.iter().filter(|(partition, place)| {
-            place.committed != Some(place.position) && place.is_in(partition, &known)
+        let metadata = self.client.known();
+        let uncommitted = self.places.iter().filter(|(partition, progress)| {
+            progress.committed != Some(progress.position) && progress.is_in(partition, &metadata)
         });
-        let offsets: Vec<_> = news.map(|(p, place)| (p.clone(), place.position)).collect();
+        let offsets: Vec<_> = uncommitted.map(|(p, progress)| (p.clone(), progress.position)).collect();
         if offsets.is_empty() {
             return Ok(());
         }
         let sent: BTreeMap<_, _> = offsets.iter().cloned().collect();
-        let asked = self
+        let request = self
             .client
             .commit_offsets(&self.group, Some(&self.member), offsets);
-        for (partition, outcome) in asked.await? {
+        for (partition, outcome) in request.await? {
             match outcome {
                 Ok(()) => {
-                    if let Some(place) = self.places.get_mut(&partition) {
-                        place.committed = sent.get(&partition).copied();
+                    if let Some(progress) = self.places.get_mut(&partition) {
+                        progress.committed = sent.get(&partition).copied();
                     }
                 }
                 Err(error) if is_lost(&error) || is_deleted(&error) => {}
@@ -251,35 +270,36 @@ impl Member {
         Ok(())
     }
 
-    /// Commits and leaves.
+    /// Commits the positions, and leaves the group.
     pub(super) async fn leave(mut self) -> Result<(), Failure> {
-        let committed = self.commit().await;
-        self.member.epoch = -1;
-        let left = self
+        let commit_result = self.commit().await;
+        self.member.epoch = LEAVE_EPOCH;
+        let request = self
             .client
             .group_heartbeat(&self.group, &self.member, &self.topics, &[]);
-        // If it is not heard, the group goes on without this member after its session.
-        drop(left.await);
-        committed
+        // If this request is lost, the group drops the member when its session times out.
+        drop(request.await);
+        commit_result
     }
 
-    /// Learns the topics' ids before it is told of them.
-    pub(super) async fn learn(&self) -> Result<(), Failure> {
+    /// Fetches the topics' metadata, so that their ids are known before an assignment refers to
+    /// them.
+    pub(super) async fn learn/*>load_topic_ids*/(&self) -> Result<(), Failure> {
         topics_named(&self.client, &self.topics).await?;
         Ok(())
     }
 }
 
 impl Place {
-    /// Whether the partition is still of the topic that it was read from.
-    fn is_in(&self, partition: &TopicPartition, known: &Metadata) -> bool {
-        let topic = known.topics.get(&partition.topic);
+    /// Returns whether the partition's topic still has the id that it had when it was read.
+    fn is_in/*>is_same_topic*/(&self, partition: &TopicPartition, metadata: &Metadata) -> bool {
+        let topic = metadata.topics.get(&partition.topic);
         topic.is_some_and(|topic| topic.id == self.topic)
     }
 }
 
-/// The group does not know this member, or another epoch of it: it joins again.
-fn is_lost(error: &Error) -> bool {
+/// Returns whether the coordinator has rejected this member's id or epoch.
+fn is_lost/*>must_rejoin*/(error: &Error) -> bool {
     has_code(
         error,
         &[
@@ -290,7 +310,7 @@ fn is_lost(error: &Error) -> bool {
     )
 }
 
-/// The topic is gone, and with it whatever was read of it.
-fn is_deleted(error: &Error) -> bool {
+/// Returns whether the topic no longer exists, so that its offsets need no commit.
+fn is_deleted/*>is_topic_deleted*/(error: &Error) -> bool {
     has_code(error, &["UNKNOWN_TOPIC"])
 }

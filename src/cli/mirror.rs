@@ -23,41 +23,49 @@ use super::quantity::parse_size;
 use super::stop::Stop;
 use super::terminal::visible;
 
-const VARIABLE_PREFIX: &str = "CORELOG_MIRROR_";
+/// The prefix of the environment variables of `mirror run`.
+const VARIABLE_PREFIX/*>ENV_PREFIX*/: &str = "CORELOG_MIRROR_";
 
-/// Mirror topics of Kafka or another corelog at the same offsets, and take them over.
+/// Mirror topics from Kafka or another corelog at the same offsets, and switch over to them.
 ///
 /// In all subcommands, -b and -F name the destination, and --source names the other cluster.
 #[derive(Args)]
-pub(crate) struct Mirror {
+pub(crate) struct Mirror/*>MirrorArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog mirror`.
 #[derive(Subcommand)]
-enum Command {
+enum Command/*>MirrorCommand*/ {
     /// Mirror topics and their groups' offsets until stopped. It stores nothing, and can be restarted at any time.
     Run(RunArgs),
-    /// Show each topic's role and lag, and which groups are safe to move. It asks only the destination.
+    /// Show each topic's role and lag, and which groups are safe to move. It needs only the
+    /// destination.
     Status(StatusArgs),
-    /// Stop writes at the source, wait for its last records, and make the topics writable here.
+    /// Stop writes at the source, wait for its last records, and make the topics writable at the
+    /// destination.
     Promote(PromoteArgs),
-    /// Make the topics writable here without the source. Records that were not mirrored yet are lost.
+    /// Make the topics writable at the destination without contacting the source. Records that were
+    /// not mirrored yet are lost.
     Failover(FailoverArgs),
     /// Give promoted topics back to the source, and mirror them again.
     Failback(FailbackArgs),
-    /// Stop sending the records of promoted topics back, for good. It needs only the destination.
+    /// Permanently stop the reverse mirroring of promoted topics. It needs only the destination.
     EndReverse(EndReverseArgs),
     /// Lift the fence of promoted topics while the destination is down. It needs only the source.
     Unfence(UnfenceArgs),
-    /// Go on mirroring after 'corelog log recover' has given one of the clusters a new id.
+    /// Resume mirroring after 'corelog log recover' has given one of the clusters a new id.
     Reattach(ReattachArgs),
-    /// Mirror topics again that were deleted here or excluded, or add topics that were created here.
+    /// Resume mirroring topics that were excluded or deleted at the destination, or add topics that
+    /// were created there.
     Include(IncludeArgs),
-    /// Leave topics without a mirror although a pattern matches them, and stop the warnings about them.
+    /// Exclude topics from mirroring although a pattern matches them, and stop the warnings about
+    /// them.
     Exclude(ExcludeArgs),
 }
 
+/// The flag `--source`, which names the settings of a mirror's source cluster.
 #[derive(Args, Debug)]
 pub(crate) struct SourceArgs {
     /// A client.properties for the source: bootstrap.servers, and its TLS and SASL settings.
@@ -65,8 +73,9 @@ pub(crate) struct SourceArgs {
     source: PathBuf,
 }
 
+/// The arguments of `corelog mirror run`.
 #[derive(Args)]
-struct RunArgs {
+struct RunArgs/*>MirrorRunArgs*/ {
     #[command(flatten)]
     source: SourceArgs,
     /// Names or patterns, such as 'orders-*'. They are not regular expressions. New topics that match are mirrored too.
@@ -76,11 +85,12 @@ struct RunArgs {
     /// Add all ACLs of the source, and remove those that disappear there.
     #[arg(long, env = "CORELOG_MIRROR_ACLS", value_parser = BoolishValueParser::new())]
     acls: bool,
-    /// Delete records that the source has deleted, and follow settings that keep less.
+    /// Delete records that the source has deleted, and apply changes of settings that retain less
+    /// data.
     #[arg(long, env = "CORELOG_MIRROR_FOLLOW_DELETES", value_parser = BoolishValueParser::new())]
     follow_deletes: bool,
-    /// At most so many bytes per second, such as 50MB.
-    #[arg(long, env = "CORELOG_MIRROR_RATE", value_name = "BYTES", value_parser = rate)]
+    /// The maximum rate in bytes per second, such as 50MB.
+    #[arg(long, env = "CORELOG_MIRROR_RATE", value_name = "BYTES", value_parser = parse_byte_rate)]
     rate: Option<u64>,
     /// The replication factor of new topics. Without it: the destination's default.
     #[arg(long, env = "CORELOG_MIRROR_REPLICAS", value_name = "N", value_parser = value_parser!(i16).range(1..))]
@@ -90,6 +100,7 @@ struct RunArgs {
 }
 
 impl Mirror {
+    /// Runs the selected `mirror` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
             Command::Run(arguments) => run(until_stopped(arguments)),
@@ -107,12 +118,14 @@ impl Mirror {
 }
 
 impl SourceArgs {
-    pub(crate) async fn connect(&self, destination: Client) -> Result<Sides, Failure> {
+    /// Connects to the source, and pairs it with the client of the destination.
+    pub(crate) async fn connect/*>connect_pair*/(&self, destination: Client) -> Result<Sides, Failure> {
         Ok(Sides::of(self.client().await?, destination).await?)
     }
 
-    pub(crate) async fn client(&self) -> Result<Client, Failure> {
-        let explained = |mut failure: Failure| {
+    /// Connects to the source cluster. Errors name the source and its settings file.
+    pub(crate) async fn client/*>connect_source*/(&self) -> Result<Client, Failure> {
+        let with_hint = |mut failure: Failure| {
             // The usual hint names -b, which is the destination here.
             if failure.code == EXIT_UNREACHABLE {
                 let path = self.source.display();
@@ -124,8 +137,8 @@ impl SourceArgs {
             }
             of_side("source", failure)
         };
-        let route = Route::of_file(&self.source).map_err(explained)?;
-        route.client(options()).await.map_err(explained)
+        let route = Route::of_file(&self.source).map_err(with_hint)?;
+        route.client(options()).await.map_err(with_hint)
     }
 }
 
@@ -143,22 +156,24 @@ impl From<Error> for Failure {
     }
 }
 
-fn of_side(side: &str, failure: Failure) -> Failure {
+/// Prefixes the error's message with the cluster that it concerns: "source" or "destination".
+fn of_side/*>prefix_with_side*/(side: &str, failure: Failure) -> Failure {
     Failure {
         message: format!("the {side}: {}", failure.message),
         ..failure
     }
 }
 
-/// Quotas can name this client id.
-fn options() -> Options {
+/// Returns client options with the client id `corelog-mirror`, which quotas can name.
+fn options/*>mirror_client_options*/() -> Options {
     Options {
         client_id: "corelog-mirror".to_owned(),
         ..Options::default()
     }
 }
 
-fn rate(text: &str) -> Result<u64, String> {
+/// Parses a positive number of bytes per second, such as `50MB` or `50MB/s`.
+fn parse_byte_rate(text: &str) -> Result<u64, String> {
     let text = text.trim();
     match parse_size(text.strip_suffix("/s").unwrap_or(text))? {
         0 => Err("give more than 0, or leave it out for no limit".to_owned()),
@@ -166,10 +181,11 @@ fn rate(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A misspelt line of `mirror.env` is only a warning: a service that ran with it must still start.
+/// Logs a warning for each environment variable that looks like a misspelt one of `mirror run`. A
+/// misspelt line of `mirror.env` is only a warning: a service that ran with it must still start.
 fn warn_of_unknown_variables() {
     let command = RunArgs::augment_args(clap::Command::new("run"));
-    let known = Vec::from_iter(
+    let known_names = Vec::from_iter(
         command
             .get_arguments()
             .filter_map(|flag| flag.get_env()?.to_str()),
@@ -177,11 +193,11 @@ fn warn_of_unknown_variables() {
     for (name, _) in std::env::vars_os() {
         let name = visible(&name.to_string_lossy());
         // Kubernetes sets these for a service that is called corelog-mirror.
-        let is_of_service = name.contains("_SERVICE_") || name.contains("_PORT");
-        if is_of_service || known.contains(&name.as_str()) {
+        let is_from_kubernetes = name.contains("_SERVICE_") || name.contains("_PORT");
+        if is_from_kubernetes || known_names.contains(&name.as_str()) {
             continue;
         }
-        let similar = corelog_base::nearest(&name, known.iter().copied());
+        let similar = corelog_base::nearest(&name, known_names.iter().copied());
         let hint = match similar.filter(|similar| similar.starts_with(VARIABLE_PREFIX)) {
             Some(similar) => format!("did you mean {similar}?"),
             None if name.starts_with(VARIABLE_PREFIX) => {
@@ -193,27 +209,29 @@ fn warn_of_unknown_variables() {
     }
 }
 
-/// The mirror stores nothing, so a signal may end it at any point.
-async fn until_stopped(arguments: RunArgs) -> Result<(), Failure> {
+/// Runs the mirror until it fails or a stop signal arrives. The mirror stores nothing, so a signal
+/// may end it at any point.
+async fn until_stopped/*>run_until_stopped*/(arguments: RunArgs) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     if arguments.common.is_json() {
         corelog_logging::configure(corelog_logging::level(), LogFormat::Json);
     }
     warn_of_unknown_variables();
     let mut running = pin!(mirror(arguments));
-    let ended = loop {
+    let result = loop {
         tokio::select! {
-            ended = &mut running => break ended,
+            result = &mut running => break result,
             _ = stop.asked() => break Ok(()),
             () = tokio::time::sleep(Duration::from_secs(1)) => corelog_logging::log_due_repeats(),
         }
     };
     corelog_logging::flush_repeats();
-    ended
+    result
 }
 
-async fn mirror(arguments: RunArgs) -> Result<(), Failure> {
-    let wanted = RunOptions {
+/// Connects to both clusters, and mirrors the selected topics.
+async fn mirror/*>run_mirror*/(arguments: RunArgs) -> Result<(), Failure> {
+    let run_options = RunOptions {
         topics: Selection::parse(&arguments.topics)?,
         acls: arguments.acls,
         follow_deletes: arguments.follow_deletes,
@@ -222,6 +240,6 @@ async fn mirror(arguments: RunArgs) -> Result<(), Failure> {
     };
     let destination = arguments.common.client_with(options()).await;
     let destination = destination.map_err(|failure| of_side("destination", failure))?;
-    let sides = arguments.source.connect(destination).await?;
-    Ok(corelog_mirror::run(sides, wanted).await?)
+    let clusters = arguments.source.connect(destination).await?;
+    Ok(corelog_mirror::run(clusters, run_options).await?)
 }

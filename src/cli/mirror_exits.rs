@@ -7,62 +7,69 @@ use super::common::Failure;
 use super::mirror::SourceArgs;
 use super::mirror_switch::{Choice, failure};
 
+/// The arguments of `corelog mirror end-reverse`.
 #[derive(Args)]
 pub(crate) struct EndReverseArgs {
     #[command(flatten)]
-    choice: Choice,
+    choice/*>switch*/: Choice,
 }
 
+/// The arguments of `corelog mirror unfence`.
 #[derive(Args)]
 pub(crate) struct UnfenceArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Keep the ACL that denies Write to this principal, because it is your own. Can be repeated.
+    /// Keep the ACL that denies Write to this principal, because you created it and it is not a
+    /// fence. May be repeated.
     #[arg(long, value_name = "User:NAME")]
     keep: Vec<String>,
     #[command(flatten)]
-    choice: Choice,
+    choice/*>switch*/: Choice,
 }
 
+/// The arguments of `corelog mirror reattach`.
 #[derive(Args)]
 pub(crate) struct ReattachArgs {
     #[command(flatten)]
     source: SourceArgs,
     #[command(flatten)]
-    choice: Choice,
+    choice/*>switch*/: Choice,
 }
 
+/// Runs `mirror end-reverse`, which permanently stops the reverse mirroring of promoted topics.
 pub(crate) async fn end_reverse(arguments: EndReverseArgs) -> Result<(), Failure> {
-    let choice = arguments.choice;
+    let switch = arguments.choice;
     let command = EndReverse {
-        destination: choice.common.client().await?,
+        destination: switch.common.client().await?,
     };
-    let plan = command.plan(&choice.topics).await.map_err(failure)?;
-    choice
+    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    switch
         .carry_out(plan.lines.clone(), command.run(plan))
         .await
 }
 
+/// Runs `mirror unfence`, which allows writes to promoted topics at the source again.
 pub(crate) async fn unfence(arguments: UnfenceArgs) -> Result<(), Failure> {
-    let choice = arguments.choice;
+    let switch = arguments.choice;
     let command = Unfence {
         source: arguments.source.client().await?,
         keep: arguments.keep,
     };
-    let plan = command.plan(&choice.topics).await.map_err(failure)?;
-    choice
+    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    switch
         .carry_out(plan.lines.clone(), command.run(plan))
         .await
 }
 
+/// Runs `mirror reattach`, which resumes mirroring after a cluster's id has changed.
 pub(crate) async fn reattach(arguments: ReattachArgs) -> Result<(), Failure> {
-    let choice = arguments.choice;
-    let destination = choice.common.client().await?;
+    let switch = arguments.choice;
+    let destination = switch.common.client().await?;
     let command = Reattach {
         sides: arguments.source.connect(destination).await?,
     };
-    let plan = command.plan(&choice.topics).await.map_err(failure)?;
-    choice
+    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    switch
         .carry_out(plan.lines.clone(), command.run(plan))
         .await
 }

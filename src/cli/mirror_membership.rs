@@ -1,4 +1,4 @@
-//! `corelog mirror include` and `exclude`.
+//! `corelog mirror include` and `exclude`: change which topics are mirrored.
 
 use clap::Args;
 use corelog_mirror::pair;
@@ -9,6 +9,7 @@ use super::mirror::SourceArgs;
 use super::mirror_switch::failure;
 use super::terminal::visible;
 
+/// The arguments of `corelog mirror include`.
 #[derive(Args)]
 pub(crate) struct IncludeArgs {
     /// The topics, by name or by a pattern such as 'orders-*'.
@@ -20,6 +21,7 @@ pub(crate) struct IncludeArgs {
     common: Common,
 }
 
+/// The arguments of `corelog mirror exclude`.
 #[derive(Args)]
 pub(crate) struct ExcludeArgs {
     /// The names of topics, or patterns that 'mirror run' no longer uses.
@@ -29,10 +31,11 @@ pub(crate) struct ExcludeArgs {
     common: Common,
 }
 
+/// Runs `mirror include`, which adds topics to the mirrored set.
 pub(crate) async fn include(arguments: IncludeArgs) -> Result<(), Failure> {
     let destination = arguments.common.client().await?;
-    let sides = arguments.source.connect(destination).await?;
-    let lines = pair::include(&sides, &arguments.topics)
+    let clusters = arguments.source.connect(destination).await?;
+    let lines = pair::include(&clusters, &arguments.topics)
         .await
         .map_err(failure)?;
     if lines.is_empty() {
@@ -41,13 +44,15 @@ pub(crate) async fn include(arguments: IncludeArgs) -> Result<(), Failure> {
     print_lines(&arguments.common, &lines)
 }
 
+/// Runs `mirror exclude`, which keeps topics out of the mirrored set.
 pub(crate) async fn exclude(arguments: ExcludeArgs) -> Result<(), Failure> {
     let destination = arguments.common.client().await?;
     let lines = pair::exclude(&destination, &arguments.topics).await?;
     print_lines(&arguments.common, &lines)
 }
 
-fn print_lines(common: &Common, lines: &[(String, String)]) -> Result<(), Failure> {
+/// Prints pairs of a topic and a message, as lines or as JSON.
+fn print_lines/*>print_topic_messages*/(common: &Common, lines: &[(String, String)]) -> Result<(), Failure> {
     let lines = lines.iter();
     if common.is_json() {
         let done = lines.map(|(topic, text)| json!({"topic": topic, "message": text}));

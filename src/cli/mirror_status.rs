@@ -1,4 +1,5 @@
-//! `corelog mirror status`.
+//! `corelog mirror status`: shows mirrored topics and groups, and the differences between the
+//! clusters.
 
 use clap::Args;
 use corelog_mirror::{GroupStatus, ReportedDifference, Selection, Status, TopicStatus};
@@ -7,27 +8,30 @@ use serde_json::json;
 use super::common::{Common, Failure, despite_offline, print, print_json, table};
 use super::terminal::visible;
 
+/// The arguments of `corelog mirror status`.
 #[derive(Args)]
-pub(crate) struct StatusArgs {
-    /// Names or patterns, such as 'orders-*'. Without them: all mirrored topics.
+pub(crate) struct StatusArgs/*>MirrorStatusArgs*/ {
+    /// Names or patterns, such as 'orders-*'. Default: all mirrored topics.
     #[arg(value_name = "PATTERN")]
     topics: Vec<String>,
     #[command(flatten)]
     common: Common,
 }
 
-pub(crate) async fn status(arguments: StatusArgs) -> Result<(), Failure> {
+/// Runs `mirror status`. Fails if the patterns match nothing, or if offline partitions hide a part
+/// of the lag.
+pub(crate) async fn status/*>show_status*/(arguments: StatusArgs) -> Result<(), Failure> {
     let StatusArgs { topics, common } = arguments;
     let selection = (!topics.is_empty())
         .then(|| Selection::parse(&topics))
         .transpose()?;
     let client = common.client().await?;
     let status = corelog_mirror::status(&client, selection.as_ref()).await?;
-    let names_topic = status
+    let has_topic_difference = status
         .differences
         .iter()
-        .any(|one| one.difference.topic.is_some());
-    if status.topics.is_empty() && selection.is_some() && !names_topic {
+        .any(|reported| reported.difference.topic.is_some());
+    if status.topics.is_empty() && selection.is_some() && !has_topic_difference {
         return Err(Failure {
             hint: Some("'corelog mirror status' shows all mirrored topics.".to_owned()),
             ..Failure::refused(format!("no mirrored topic matches {}", topics.join(", ")))
@@ -41,7 +45,8 @@ pub(crate) async fn status(arguments: StatusArgs) -> Result<(), Failure> {
     despite_offline("the lag is not known", &status.offline)
 }
 
-fn text(status: &Status) -> String {
+/// Formats the tables of topics and groups, followed by differences and warnings.
+fn text/*>format_status*/(status: &Status) -> String {
     if status.topics.is_empty() && !status.differences.is_empty() {
         return format!(
             "No topic is mirrored.\n\n{}",
@@ -51,7 +56,7 @@ fn text(status: &Status) -> String {
     if status.topics.is_empty() {
         return "No topic is mirrored. Start with 'corelog mirror run --source FILE --topics PATTERN'.\n".to_owned();
     }
-    let head = [
+    let header = [
         "TOPIC",
         "ROLE",
         "STATE",
@@ -61,7 +66,7 @@ fn text(status: &Status) -> String {
         "MESSAGE",
     ];
     let rows: Vec<_> = status.topics.iter().map(topic_row).collect();
-    let mut parts = vec![table(&head, &rows)];
+    let mut parts = vec![table(&header, &rows)];
     if !status.groups.is_empty() {
         let rows: Vec<_> = status.groups.iter().map(group_row).collect();
         parts.push(table(&["GROUP", "SAFE TO MOVE", "WHY"], &rows));
@@ -89,7 +94,8 @@ fn text(status: &Status) -> String {
     parts.join("\n")
 }
 
-fn differences_text(differences: &[ReportedDifference]) -> String {
+/// Formats each difference between the clusters, with its remedy on a second line.
+fn differences_text/*>format_differences*/(differences: &[ReportedDifference]) -> String {
     let mut text = "Differences between the clusters:\n".to_owned();
     for reported in differences {
         let difference = &reported.difference;
@@ -105,6 +111,7 @@ fn differences_text(differences: &[ReportedDifference]) -> String {
     text
 }
 
+/// Returns the table cells of one mirrored topic.
 fn topic_row(topic: &TopicStatus) -> Vec<String> {
     let unknown = || "-".to_owned();
     let direction = if topic.reverse { ", reverse" } else { "" };
@@ -123,7 +130,8 @@ fn topic_row(topic: &TopicStatus) -> Vec<String> {
     ]
 }
 
+/// Returns the table cells of one group: its id, whether it is safe to move, and why.
 fn group_row(group: &GroupStatus) -> Vec<String> {
-    let answer = if group.safe_to_move { "yes" } else { "no" };
-    vec![group.group.clone(), answer.to_owned(), group.why.clone()]
+    let safe_to_move = if group.safe_to_move { "yes" } else { "no" };
+    vec![group.group.clone(), safe_to_move.to_owned(), group.why.clone()]
 }

@@ -1,4 +1,5 @@
-//! `corelog mirror promote`, `failover` and `failback`.
+//! `corelog mirror promote`, `failover` and `failback`: switch the cluster that accepts a topic's
+//! writes.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use super::mirror::SourceArgs;
 use super::quantity::parse_duration;
 use super::terminal::visible;
 
+/// The arguments of `corelog mirror promote`.
 #[derive(Args)]
 pub(crate) struct PromoteArgs {
     #[command(flatten)]
@@ -20,11 +22,11 @@ pub(crate) struct PromoteArgs {
     /// Send new records back to the source, so that 'failback' can return to it. This also works after a failover.
     #[arg(long)]
     reverse: bool,
-    /// Set no fence at the source, because you have stopped the producers.
+    /// Don't fence the source. Use this only if you have stopped the producers.
     #[arg(long)]
     no_fence: bool,
-    /// The mirror's principal at the source, which the fence spares. Without it: the user in the source's settings.
-    /// A login by certificate or token needs it for --reverse.
+    /// The mirror's principal at the source, which is exempt from the fence. Default: the user in
+    /// the source's settings. A login by certificate or token needs it for --reverse.
     #[arg(long, value_name = "User:NAME", value_parser = parse_principal)]
     source_principal: Option<String>,
     /// Give up after this time, and lift the fence.
@@ -33,15 +35,17 @@ pub(crate) struct PromoteArgs {
     #[command(flatten)]
     accepted: Accepted,
     #[command(flatten)]
-    choice: Choice,
+    choice/*>switch*/: Choice,
 }
 
+/// The arguments of `corelog mirror failover`.
 #[derive(Args)]
 pub(crate) struct FailoverArgs {
     #[command(flatten)]
-    choice: Choice,
+    choice/*>switch*/: Choice,
 }
 
+/// The arguments of `corelog mirror failback`.
 #[derive(Args)]
 pub(crate) struct FailbackArgs {
     #[command(flatten)]
@@ -49,41 +53,44 @@ pub(crate) struct FailbackArgs {
     /// Append the missing records at whatever offsets the source gives them, each at least once.
     #[arg(long)]
     new_offsets: bool,
-    /// Give up waiting after this time, and take writes here again.
+    /// Give up after this time, and accept writes at the destination again.
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
     accepted: Accepted,
     #[command(flatten)]
-    choice: Choice,
+    choice/*>switch*/: Choice,
 }
 
+/// The flag `--accept`, which overrides differences that would block a switch.
 #[derive(Args)]
-struct Accepted {
+struct Accepted/*>AcceptArgs*/ {
     /// Switch despite blocking differences of these kinds: topics, partitions, groups, settings,
     /// permissions. The plan names each one.
-    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = parse_kind)]
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = parse_difference_kind)]
     accept: Vec<DifferenceKind>,
 }
 
+/// The arguments of all mirror commands that show a plan and then execute it.
 #[derive(Args)]
-pub(super) struct Choice {
+pub(super) struct Choice/*>SwitchArgs*/ {
     /// The topics, by name or by a pattern such as 'orders-*'.
     #[arg(value_name = "TOPIC", required = true)]
     pub(super) topics: Vec<String>,
     /// Only show what would be done.
     #[arg(long, visible_alias = "dry-run")]
     dry: bool,
-    /// Go on without asking.
+    /// Don't ask for confirmation.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     pub(super) common: Common,
 }
 
+/// Runs `mirror promote`, the planned switch of writes from the source to the destination.
 pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), Failure> {
-    let choice = arguments.choice;
-    let destination = choice.common.client().await?;
+    let switch = arguments.choice;
+    let destination = switch.common.client().await?;
     let command = Promotion {
         sides: arguments.source.connect(destination).await?,
         reverse: arguments.reverse,
@@ -92,8 +99,8 @@ pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), Failure> {
         timeout: arguments.timeout,
         accept: arguments.accepted.accept,
     };
-    let plan = command.plan(&choice.topics).await.map_err(failure)?;
-    choice
+    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    switch
         .carry_out_switch(
             plan.lines.clone(),
             plan.differences.clone(),
@@ -102,12 +109,13 @@ pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), Failure> {
         .await
 }
 
+/// Runs `mirror failover`, which makes the destination writable without the source.
 pub(crate) async fn failover(arguments: FailoverArgs) -> Result<(), Failure> {
-    let choice = arguments.choice;
-    let destination = choice.common.client().await?;
+    let switch = arguments.choice;
+    let destination = switch.common.client().await?;
     let command = Failover { destination };
-    let plan = command.plan(&choice.topics).await.map_err(failure)?;
-    choice
+    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    switch
         .carry_out_switch(
             plan.lines.clone(),
             plan.differences.clone(),
@@ -116,17 +124,18 @@ pub(crate) async fn failover(arguments: FailoverArgs) -> Result<(), Failure> {
         .await
 }
 
+/// Runs `mirror failback`, which switches writes back to the source.
 pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), Failure> {
-    let choice = arguments.choice;
-    let destination = choice.common.client().await?;
+    let switch = arguments.choice;
+    let destination = switch.common.client().await?;
     let command = Failback {
         sides: arguments.source.connect(destination).await?,
         new_offsets: arguments.new_offsets,
         timeout: arguments.timeout,
         accept: arguments.accepted.accept,
     };
-    let plan = command.plan(&choice.topics).await.map_err(failure)?;
-    choice
+    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    switch
         .carry_out_switch(
             plan.lines.clone(),
             plan.differences.clone(),
@@ -136,7 +145,8 @@ pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), Failure> {
 }
 
 impl Choice {
-    pub(super) async fn carry_out(
+    /// Prints the plan and, unless `--dry` is set, awaits `run` after a confirmation.
+    pub(super) async fn carry_out/*>execute_plan*/(
         &self,
         plan: Vec<Line>,
         run: impl Future<Output = Result<Vec<Line>, Error>>,
@@ -144,7 +154,9 @@ impl Choice {
         self.carry_out_switch(plan, Vec::new(), run).await
     }
 
-    async fn carry_out_switch(
+    /// Prints the plan and, unless `--dry` is set, awaits `run` after a confirmation. Then prints
+    /// the results, which in JSON include `differences`.
+    async fn carry_out_switch/*>execute_switch*/(
         &self,
         plan: Vec<Line>,
         differences: Vec<Difference>,
@@ -153,7 +165,8 @@ impl Choice {
         if self.common.is_json() {
             plan.iter().for_each(|line| say(&line.to_string()))
         } else {
-            // A reader that went away must not look like a command that has done its work.
+            // A closed pipe normally gives exit code 0, which here would look like a completed
+            // switch.
             print(&text(&plan)).map_err(|_| {
                 Failure::refused("the plan can't be printed, so nothing was changed")
             })?
@@ -178,14 +191,16 @@ impl Choice {
         }
     }
 
+    /// Prompts for confirmation, and fails if the user declines. Skipped with `--yes`, or if
+    /// standard input is not a terminal.
     fn confirm(&self) -> Result<(), Failure> {
         if self.yes || !io::stdin().is_terminal() {
             return Ok(());
         }
-        say("Go on? [y/N]");
+        say("Continue? [y/N]");
         let mut answer = String::new();
         let read = io::stdin().read_line(&mut answer);
-        read.map_err(|error| Failure::usage(format!("read the answer: {error}")))?;
+        read.map_err(|error| Failure::usage(format!("cannot read the answer: {error}")))?;
         if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             Ok(())
         } else {
@@ -194,8 +209,8 @@ impl Choice {
     }
 }
 
-/// These errors have a line per topic.
-pub(super) fn failure(error: Error) -> Failure {
+/// Converts an error of the mirror, and keeps its line breaks: it has one line per topic.
+pub(super) fn failure/*>multiline_error*/(error: Error) -> Failure {
     let lines: Vec<String> = error.to_string().lines().map(visible).collect();
     Failure {
         message: lines.join("\n"),
@@ -203,11 +218,12 @@ pub(super) fn failure(error: Error) -> Failure {
     }
 }
 
-fn parse_kind(text: &str) -> Result<DifferenceKind, String> {
-    let found = DifferenceKind::ALL
+/// Parses a value of `--accept`.
+fn parse_difference_kind(text: &str) -> Result<DifferenceKind, String> {
+    let parsed = DifferenceKind::ALL
         .into_iter()
         .find(|kind| kind.name() == text);
-    found.ok_or_else(|| {
+    parsed.ok_or_else(|| {
         format!(
             "the kinds are {}",
             DifferenceKind::ALL.map(DifferenceKind::name).join(", ")
@@ -215,6 +231,7 @@ fn parse_kind(text: &str) -> Result<DifferenceKind, String> {
     })
 }
 
+/// Accepts a single principal as `TYPE:NAME`. Rejects the wildcard.
 pub(super) fn parse_principal(text: &str) -> Result<String, String> {
     match text.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !["", "*"].contains(&name) => Ok(text.to_owned()),
@@ -222,14 +239,15 @@ pub(super) fn parse_principal(text: &str) -> Result<String, String> {
     }
 }
 
-fn text(lines: &[Line]) -> String {
+/// Formats the lines of a plan or a result, escaped for the terminal.
+fn text/*>format_lines*/(lines: &[Line]) -> String {
     lines
         .iter()
         .map(|line| visible(&line.to_string()) + "\n")
         .collect()
 }
 
-fn values(lines: &[Line]) -> Value {
+fn values/*>lines_to_json*/(lines: &[Line]) -> Value {
     lines
         .iter()
         .map(|line| json!({"topic": line.topic, "message": line.text}))

@@ -1,4 +1,4 @@
-//! Points in time on the command line: what follows the `@` of a place.
+//! Parses and formats points in time, such as the text after the `@` of `--offset`.
 
 use std::ops::RangeInclusive;
 
@@ -7,16 +7,23 @@ use corelog_base::{TimestampMs, Unit};
 use super::quantity::with_unit;
 
 const DAY_MS: i64 = 86_400_000;
+/// The Gregorian calendar repeats after this many years, which are called an era here.
+const ERA_YEARS: i64 = 400;
+/// The days in 400 Gregorian years.
+const ERA_DAYS: i64 = 146_097;
+/// The days from 0000-03-01, where the first era starts, to 1970-01-01.
+const UNIX_EPOCH_DAYS: i64 = 719_468;
 /// The start of the year 10000. A later time is microseconds or nanoseconds by mistake.
 const TIME_MS_MAX: i64 = 253_402_300_800_000;
-/// A number with more digits is milliseconds: as seconds, it would be after the year 2286.
+/// The maximum digits of a Unix time in seconds. A longer number is milliseconds: as seconds, it
+/// would be after the year 2286.
 const SECONDS_DIGITS_MAX: usize = 10;
 
-/// `now`, a time ago such as `-90m`, seconds or milliseconds since 1970, a date, or a date with a time of day. The
-/// last two are in UTC unless a zone follows.
+/// Parses `now`, a time ago such as `-90m`, seconds or milliseconds since 1970, a date, or a date
+/// with a time of day. The last two are in UTC unless a zone follows.
 pub(crate) fn parse_time(text: &str, now: TimestampMs) -> Result<TimestampMs, String> {
     let text = text.trim();
-    let wrong = || {
+    let invalid = || {
         format!(
             "'{text}' is not a time: give 2026-01-31, 2026-01-31T12:00:00 (UTC), \
              2026-01-31T12:00:00+01:00, seconds or milliseconds since 1970, or a time ago such as -90m"
@@ -31,24 +38,25 @@ pub(crate) fn parse_time(text: &str, now: TimestampMs) -> Result<TimestampMs, St
                 "{text} can mean {ago} seconds or {ago} milliseconds ago: write {text}s or {text}ms"
             ));
         }
-        let millis = with_unit(Unit::Milliseconds, ago)?.ok_or_else(wrong)?;
+        let millis = with_unit(Unit::Milliseconds, ago)?.ok_or_else(invalid)?;
         return Ok(TimestampMs(now.0.saturating_sub(millis)));
     }
     if is_number(text) {
         return since_1970(text).map(TimestampMs);
     }
-    if let Some(both) = day_and_month(text) {
-        return Err(both);
+    if let Some(message) = day_and_month(text) {
+        return Err(message);
     }
     let (date, clock) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
-    let (year, month, day) = date_parts(date).ok_or_else(wrong)?;
-    let clock_ms = clock_ms(clock).ok_or_else(wrong)?;
+    let (year, month, day) = date_parts(date).ok_or_else(invalid)?;
+    let clock_ms = clock_ms(clock).ok_or_else(invalid)?;
     let days = days(year, month, day).ok_or_else(|| format!("the calendar has no day {date}"))?;
     Ok(TimestampMs(days * DAY_MS + clock_ms))
 }
 
-/// As [`parse_time`] reads it: `2026-01-31T12:00:00Z`, with milliseconds only if there are some.
-pub(crate) fn show_time(time: TimestampMs) -> String {
+/// Formats a time as `2026-01-31T12:00:00Z`, which [`parse_time`] accepts. Milliseconds appear only
+/// if they are not zero.
+pub(crate) fn show_time/*>format_time*/(time: TimestampMs) -> String {
     let (year, month, day) = date(time.0.div_euclid(DAY_MS));
     let ms = time.0.rem_euclid(DAY_MS);
     let hour = ms / 3_600_000;
@@ -61,12 +69,14 @@ pub(crate) fn show_time(time: TimestampMs) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
 }
 
-/// Digits, and nothing else: no sign.
-pub(crate) fn is_number(text: &str) -> bool {
+/// Returns whether the text is one or more ASCII digits, without a sign.
+pub(crate) fn is_number/*>is_digits*/(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-fn since_1970(digits: &str) -> Result<i64, String> {
+/// Parses seconds or milliseconds since 1970 into milliseconds. Rejects digits that could also be a
+/// date.
+fn since_1970/*>parse_unix_time_ms*/(digits: &str) -> Result<i64, String> {
     let number = digits.parse::<i64>().unwrap_or(i64::MAX);
     let (millis, unit) = match digits.len() {
         0..=SECONDS_DIGITS_MAX => (number * 1000, "seconds"),
@@ -89,15 +99,15 @@ fn since_1970(digits: &str) -> Result<i64, String> {
     }
 }
 
-/// The date that digits such as `20261226` spell. Ten and thirteen digits are never one: `date +%s` and record
-/// timestamps have as many.
-fn compact_date(digits: &str) -> Option<TimestampMs> {
+/// Parses digits such as `20261226` as `YYYY[MM[DD[hhmm[ss]]]]`. Ten and thirteen digits are never
+/// a date, because `date +%s` and record timestamps have as many.
+fn compact_date/*>parse_compact_date*/(digits: &str) -> Option<TimestampMs> {
     if ![4, 6, 8, 12, 14].contains(&digits.len()) {
         return None;
     }
-    let part = |at: usize, missing: i64, range| match digits.get(at..at + 2) {
-        Some(two) => field(two, 2, range),
-        None => Some(missing),
+    let part = |position: usize, default: i64, range| match digits.get(position..position + 2) {
+        Some(pair) => field(pair, 2, range),
+        None => Some(default),
     };
     let year = field(&digits[..4], 4, 1970..=2099)?;
     let days = days(year, part(4, 1, 1..=12)?, part(6, 1, 1..=31)?)?;
@@ -106,32 +116,34 @@ fn compact_date(digits: &str) -> Option<TimestampMs> {
     Some(TimestampMs(days * DAY_MS + seconds * 1000))
 }
 
-/// Refuses `01/02/2026` and `24.12.2026`, with each day that the text can mean.
-fn day_and_month(text: &str) -> Option<String> {
+/// Returns an error message for a date that ends with its year, such as `01/02/2026` or
+/// `24.12.2026`. It names each day that the text can mean.
+fn day_and_month/*>year_last_error*/(text: &str) -> Option<String> {
     let date = text.split(['T', ' ']).next()?;
-    let [one, other, year] = date.split(['/', '.', '-']).collect::<Vec<_>>()[..] else {
+    let [first, second, year] = date.split(['/', '.', '-']).collect::<Vec<_>>()[..] else {
         return None;
     };
-    let one = field(one, 2, 1..=31)?;
-    let other = field(other, 2, 1..=31)?;
+    let first = field(first, 2, 1..=31)?;
+    let second = field(second, 2, 1..=31)?;
     let year = field(year, 4, 1970..=9999)?;
-    let readings = [(other, one), (one, other)].into_iter();
-    let readings = readings.filter(|(month, day)| days(year, *month, *day).is_some());
-    let readings = readings.map(|(month, day)| format!("{year}-{month:02}-{day:02}"));
-    let mut readings: Vec<String> = readings.collect();
-    readings.dedup();
-    match &readings[..] {
+    let candidates = [(second, first), (first, second)].into_iter();
+    let candidates = candidates.filter(|(month, day)| days(year, *month, *day).is_some());
+    let candidates = candidates.map(|(month, day)| format!("{year}-{month:02}-{day:02}"));
+    let mut candidates: Vec<String> = candidates.collect();
+    candidates.dedup();
+    match &candidates[..] {
         [only] => Some(format!(
-            "a date begins with its year: write {only} for {date}"
+            "a date must begin with its year: write {only} for {date}"
         )),
-        [one, other] => Some(format!(
-            "{date} can mean {one} or {other}: write one of these"
+        [first, second] => Some(format!(
+            "{date} can mean {first} or {second}: write one of these"
         )),
         _ => None,
     }
 }
 
-fn date_parts(date: &str) -> Option<(i64, i64, i64)> {
+/// Splits `YYYY-MM-DD` into year, month and day. Does not check that the day exists.
+fn date_parts/*>parse_date_parts*/(date: &str) -> Option<(i64, i64, i64)> {
     let [year, month, day] = date.split('-').collect::<Vec<_>>()[..] else {
         return None;
     };
@@ -139,10 +151,11 @@ fn date_parts(date: &str) -> Option<(i64, i64, i64)> {
     Some((year, field(month, 2, 0..=99)?, field(day, 2, 0..=99)?))
 }
 
-/// `12:00`, `12:00:30.5` or `12:00:30+01:00` in milliseconds from midnight in UTC, which may be negative.
-fn clock_ms(text: &str) -> Option<i64> {
-    let zone_at = text.find(['Z', 'z', 'U', '+', '-']).unwrap_or(text.len());
-    let (clock, zone) = text.split_at(zone_at);
+/// Parses `12:00`, `12:00:30.5` or `12:00:30+01:00` into milliseconds from midnight in UTC, which
+/// may be negative.
+fn clock_ms/*>parse_time_of_day_ms*/(text: &str) -> Option<i64> {
+    let zone_start = text.find(['Z', 'z', 'U', '+', '-']).unwrap_or(text.len());
+    let (clock, zone) = text.split_at(zone_start);
     let (hour, minute, second) = match clock.trim().split(':').collect::<Vec<_>>()[..] {
         [hour, minute] => (hour, minute, "0"),
         [hour, minute, second] => (hour, minute, second),
@@ -152,14 +165,15 @@ fn clock_ms(text: &str) -> Option<i64> {
     if !is_number(fraction) {
         return None;
     }
+    // Pad or cut the fraction to three digits.
     let millis: i64 = format!("{fraction:0<3.3}").parse().ok()?;
     let minutes = field(hour, 2, 0..=23)? * 60 + field(minute, 2, 0..=59)? - zone_minutes(zone)?;
     // 60 is a leap second.
     Some((minutes * 60 + field(second, 2, 0..=60)?) * 1000 + millis)
 }
 
-/// How far a zone such as `+01:00`, `-0530` or `+01` is ahead of UTC.
-fn zone_minutes(zone: &str) -> Option<i64> {
+/// Returns the minutes by which a zone such as `+01:00`, `-0530` or `+01` is ahead of UTC.
+fn zone_minutes/*>parse_zone_minutes*/(zone: &str) -> Option<i64> {
     let (sign, rest) = match zone.split_at_checked(1) {
         _ if matches!(zone, "" | "Z" | "z" | "UTC") => return Some(0),
         Some(("+", rest)) => (1, rest),
@@ -174,33 +188,37 @@ fn zone_minutes(zone: &str) -> Option<i64> {
     Some(sign * (field(hours, 2, 0..=14)? * 60 + minutes))
 }
 
-fn field(text: &str, digits_max: usize, range: RangeInclusive<i64>) -> Option<i64> {
+/// Parses an unsigned number that has at most `digits_max` digits and lies in `range`.
+fn field/*>parse_bounded*/(text: &str, digits_max: usize, range: RangeInclusive<i64>) -> Option<i64> {
     let number = text.parse().ok().filter(|number| range.contains(number));
     number.filter(|_| is_number(text) && text.len() <= digits_max)
 }
 
-/// Days from 1970-01-01 in the Gregorian calendar; None for a day that it doesn't have. Years begin in March
-/// here, so that a leap day comes last.
-fn days(year: i64, month: i64, day: i64) -> Option<i64> {
-    let from_march = if month <= 2 { year - 1 } else { year };
-    let era = from_march.div_euclid(400);
-    let of_era = from_march.rem_euclid(400);
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let days = era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468;
+/// Returns the days since 1970-01-01, or `None` if the Gregorian calendar has no such date.
+fn days/*>days_from_date*/(year: i64, month: i64, day: i64) -> Option<i64> {
+    // Years begin in March here, so that a leap day comes last.
+    let march_year = if month <= 2 { year - 1 } else { year };
+    let era = march_year.div_euclid(ERA_YEARS);
+    let year_of_era = march_year.rem_euclid(ERA_YEARS);
+    // From March on, each five months have 153 days.
+    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
+    let days = era * ERA_DAYS + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - UNIX_EPOCH_DAYS;
+    // A date that doesn't exist, such as February 31, converts back to another one.
     (date(days) == (year, month, day)).then_some(days)
 }
 
-/// The reverse of [`days`].
-fn date(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let of_era = days.rem_euclid(146_097);
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * from_march + 2) / 5 + 1;
-    let month = (from_march + 2) % 12 + 1;
-    (era * 400 + year + i64::from(month <= 2), month, day)
+/// Converts days since 1970-01-01 into year, month and day. The inverse of [`days`].
+fn date/*>date_from_days*/(days: i64) -> (i64, i64, i64) {
+    let days = days + UNIX_EPOCH_DAYS;
+    let era = days.div_euclid(ERA_DAYS);
+    let day_of_era = days.rem_euclid(ERA_DAYS);
+    // Take out the leap days: one per 4 years, none per 100, and one per 400.
+    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let months_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * months_from_march + 2) / 5 + 1;
+    let month = (months_from_march + 2) % 12 + 1;
+    (era * ERA_YEARS + year_of_era + i64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]
@@ -241,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_refusal_has_each_reading() {
-        for (text, says) in [
+        for (text, expected) in [
             ("-6M", "6 minutes or 6 months"),
             ("-90", "write -90s or -90ms"),
             ("20261226", "@2026-12-26T00:00:00Z or @1970-08-23T12:07:06Z"),
@@ -263,8 +281,8 @@ mod tests {
             ("1h", "not a time"),
             ("", "not a time"),
         ] {
-            let refused = parse_time(text, NOW).unwrap_err();
-            assert!(refused.contains(says), "{text}: {refused}");
+            let error = parse_time(text, NOW).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

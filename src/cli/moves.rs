@@ -1,4 +1,5 @@
-//! `corelog cluster moves`: partitions on their way to other nodes, and how fast they go.
+//! `corelog cluster moves`: shows and cancels partition reassignments, and estimates their
+//! progress.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,12 +13,17 @@ use serde_json::json;
 use super::common::{Common, Failure, outcomes, print, print_json, table};
 use super::selection::parse_topic_partition;
 
-/// Between the two looks that give a rate.
-const LOOK_AFTER: Duration = Duration::from_secs(1);
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
 
-/// Show the partitions that are being reassigned: why, what each waits for, and how far it is.
+/// The time between two samples of the replicas' sizes. It must be one second, because their
+/// difference is used as bytes per second.
+const LOOK_AFTER/*>RATE_SAMPLE_INTERVAL*/: Duration = Duration::from_secs(1);
+
+/// Show the partitions that are being reassigned, each with its reason, and its progress or what it
+/// waits for.
 #[derive(Args)]
-pub(super) struct Moves {
+pub(super) struct Moves/*>MovesArgs*/ {
     /// Cancel the reassignment of a partition, such as orders-3 or orders:3; may be repeated.
     #[arg(long, value_name = "TOPIC:PARTITION", value_delimiter = ',', value_parser = parse_topic_partition)]
     cancel: Vec<TopicPartition>,
@@ -25,10 +31,11 @@ pub(super) struct Moves {
     common: Common,
 }
 
-/// Bytes of each replica that is known.
-type Sizes = BTreeMap<(NodeId, TopicPartition), u64>;
+/// The size in bytes of each replica, by node and partition.
+type Sizes/*>ReplicaSizes*/ = BTreeMap<(NodeId, TopicPartition), u64>;
 
 impl Moves {
+    /// Prints the reassignments with their progress, or cancels those of `--cancel`.
     pub(super) async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         if !self.cancel.is_empty() {
@@ -40,38 +47,38 @@ impl Moves {
         if !moves.is_empty() {
             let before = sizes(&client).await?;
             tokio::time::sleep(LOOK_AFTER).await;
-            let now = sizes(&client).await?;
+            let after = sizes(&client).await?;
             let health = client.health().await?;
-            for one in &moves {
+            for reassignment in &moves {
                 let estimate = Estimate {
-                    left: left(one, &now),
-                    per_second: copied(one, &now).saturating_sub(copied(one, &before)),
+                    left: left(reassignment, &after),
+                    per_second: copied(reassignment, &after).saturating_sub(copied(reassignment, &before)),
                 };
-                let is_measured = now.keys().any(|(_, partition)| *partition == one.partition);
-                let state = waits_for(one, &health).unwrap_or_else(|| {
+                let is_measured = after.keys().any(|(_, partition)| *partition == reassignment.partition);
+                let state = waits_for(reassignment, &health).unwrap_or_else(|| {
                     if is_measured {
                         estimate.to_string()
                     } else {
-                        "no node tells its size".to_owned()
+                        "no node reports its size".to_owned()
                     }
                 });
-                let why = one.reason.clone().unwrap_or_default();
+                let reason = reassignment.reason.clone().unwrap_or_default();
                 values.push(json!({
-                    "topic": one.partition.topic,
-                    "partition": one.partition.partition.0,
-                    "to": one.adding.iter().map(|node| node.0).collect::<Vec<_>>(),
-                    "from": one.removing.iter().map(|node| node.0).collect::<Vec<_>>(),
-                    "reason": why,
+                    "topic": reassignment.partition.topic,
+                    "partition": reassignment.partition.partition.0,
+                    "to": reassignment.adding.iter().map(|node| node.0).collect::<Vec<_>>(),
+                    "from": reassignment.removing.iter().map(|node| node.0).collect::<Vec<_>>(),
+                    "reason": reason,
                     "bytes_left": is_measured.then_some(estimate.left),
                     "bytes_per_second": estimate.per_second,
                     "state": state,
                 }));
-                let name = format!("{}:{}", one.partition.topic, one.partition.partition.0);
+                let name = format!("{}:{}", reassignment.partition.topic, reassignment.partition.partition.0);
                 rows.push(vec![
                     name,
-                    list(&one.adding),
-                    list(&one.removing),
-                    why,
+                    list(&reassignment.adding),
+                    list(&reassignment.removing),
+                    reason,
                     state,
                 ]);
             }
@@ -86,7 +93,8 @@ impl Moves {
         }
     }
 
-    async fn cancel(&self, client: &Client) -> Result<(), Failure> {
+    /// Cancels the reassignments that `--cancel` names, and prints the outcome of each.
+    async fn cancel/*>cancel_moves*/(&self, client: &Client) -> Result<(), Failure> {
         let mut lines = Vec::new();
         let mut values = Vec::new();
         let mut failed = Vec::new();
@@ -115,24 +123,26 @@ impl Moves {
     }
 }
 
-/// Why a move can't go on at the moment, if that can be seen.
-pub(super) fn waits_for(one: &PartitionMove, health: &ClusterHealth) -> Option<String> {
-    let lost = |node: &&NodeId| {
+/// Returns what blocks a reassignment, if that is visible: an unreachable target node, or a missing
+/// leader.
+pub(super) fn waits_for/*>move_blocker*/(reassignment: &PartitionMove, health: &ClusterHealth) -> Option<String> {
+    let is_unreachable = |node: &&NodeId| {
         let mut nodes = health.nodes.iter();
-        nodes.any(|known| known.node == **node && !known.is_reachable)
+        nodes.any(|status| status.node == **node && !status.is_reachable)
     };
-    if let Some(node) = one.adding.iter().find(lost) {
+    if let Some(node) = reassignment.adding.iter().find(is_unreachable) {
         return Some(format!("waits for node {node}, which can't be reached"));
     }
-    let is_leaderless = health.lacking.iter().any(|lacking| {
-        lacking.leader.is_none()
-            && lacking.topic == one.partition.topic
-            && lacking.partition == one.partition.partition.0
+    let is_leaderless = health.lacking.iter().any(|unhealthy| {
+        unhealthy.leader.is_none()
+            && unhealthy.topic == reassignment.partition.topic
+            && unhealthy.partition == reassignment.partition.partition.0
     });
     is_leaderless.then(|| "waits for a leader".to_owned())
 }
 
-fn list(nodes: &[NodeId]) -> String {
+/// Joins node ids with commas, or returns `-` if there are none.
+fn list/*>format_node_ids*/(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     if nodes.is_empty() {
         "-".to_owned()
@@ -141,8 +151,8 @@ fn list(nodes: &[NodeId]) -> String {
     }
 }
 
-/// Brokers that don't answer are left out.
-async fn sizes(client: &Client) -> Result<Sizes, Error> {
+/// Fetches the sizes of all replicas. Leaves out brokers that don't respond.
+async fn sizes/*>fetch_replica_sizes*/(client: &Client) -> Result<Sizes, Error> {
     let mut sizes = Sizes::new();
     let health = client.health().await?;
     for node in health.nodes.iter().filter(|node| node.is_reachable) {
@@ -157,48 +167,51 @@ async fn sizes(client: &Client) -> Result<Sizes, Error> {
     Ok(sizes)
 }
 
-/// What the new replicas of a partition have.
-fn copied(one: &PartitionMove, sizes: &Sizes) -> u64 {
-    let size = |node: &NodeId| sizes.get(&(*node, one.partition.clone()));
-    one.adding.iter().filter_map(size).sum()
+/// Returns the total size of the replicas that a reassignment adds.
+fn copied/*>bytes_copied*/(reassignment: &PartitionMove, sizes: &Sizes) -> u64 {
+    let size = |node: &NodeId| sizes.get(&(*node, reassignment.partition.clone()));
+    reassignment.adding.iter().filter_map(size).sum()
 }
 
-/// What the new replicas of a partition lack.
-fn left(one: &PartitionMove, sizes: &Sizes) -> u64 {
-    let all = sizes
+/// Returns the bytes that the new replicas still lack, compared with the partition's largest
+/// replica.
+fn left/*>bytes_remaining*/(reassignment: &PartitionMove, sizes: &Sizes) -> u64 {
+    let replicas = sizes
         .iter()
-        .filter(|((_, partition), _)| *partition == one.partition);
-    let whole = all.map(|(_, bytes)| *bytes).max().unwrap_or(0);
+        .filter(|((_, partition), _)| *partition == reassignment.partition);
+    let full_size = replicas.map(|(_, bytes)| *bytes).max().unwrap_or(0);
     let size = |node: &NodeId| {
         sizes
-            .get(&(*node, one.partition.clone()))
+            .get(&(*node, reassignment.partition.clone()))
             .copied()
             .unwrap_or(0)
     };
-    one.adding.iter().map(|node| whole - size(node)).sum()
+    reassignment.adding.iter().map(|node| full_size - size(node)).sum()
 }
 
-/// How far something is, and how fast it goes.
+/// The bytes that remain to be copied, and the current rate. It is displayed with the expected time
+/// to finish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Estimate {
-    left: u64,
-    per_second: u64,
+pub(super) struct Estimate/*>MoveEstimate*/ {
+    left/*>bytes_left*/: u64,
+    per_second/*>bytes_per_second*/: u64,
 }
 
 impl fmt::Display for Estimate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+        let mib = |bytes: u64| bytes.div_ceil(MIB);
         match (self.left, self.per_second) {
             (left, rate) if left < rate || left == 0 => f.write_str("nearly done"),
             (left, 0) => write!(f, "{} MiB to copy", mib(left)),
             (left, rate) => {
+                // A larger unit is used once there are two of it.
                 let time = match left / rate {
                     seconds @ 0..120 => format!("{seconds} s"),
                     seconds @ 120..7200 => format!("{} min", seconds / 60),
                     seconds => format!("{} h", seconds / 3600),
                 };
-                if rate < 1 << 20 {
-                    write!(f, "{} KiB/s, done in {time}", rate.div_ceil(1 << 10))
+                if rate < MIB {
+                    write!(f, "{} KiB/s, done in {time}", rate.div_ceil(KIB))
                 } else {
                     write!(f, "{} MiB/s, done in {time}", mib(rate))
                 }
@@ -207,27 +220,29 @@ impl fmt::Display for Estimate {
     }
 }
 
-/// The progress of one node's partitions, from look to look.
+/// Measures how fast data moves off a node. Holds the time and the remaining bytes of the previous
+/// sample.
 #[derive(Default)]
-pub(super) struct Progress(Option<(Instant, u64)>);
+pub(super) struct Progress/*>DrainRateTracker*/(Option<(Instant, u64)>);
 
 impl Progress {
-    /// Of the partitions that leave `node`: also of those that don't move yet.
-    pub(super) async fn look(
+    /// Estimates the bytes that must still leave `node`, including partitions that don't move yet,
+    /// and the rate since the previous call.
+    pub(super) async fn look/*>sample*/(
         &mut self,
         client: &Client,
         node: Option<NodeId>,
     ) -> Result<Estimate, Error> {
         let sizes = sizes(client).await?;
         let moves = client.moves().await?;
-        let held = sizes.iter().filter(|((at, _), _)| Some(*at) == node);
-        let all: u64 = held.map(|(_, bytes)| *bytes).sum();
-        let there: u64 = moves.iter().map(|one| copied(one, &sizes)).sum();
-        let left = all.saturating_sub(there);
+        let replicas = sizes.iter().filter(|((replica_node, _), _)| Some(*replica_node) == node);
+        let total_bytes: u64 = replicas.map(|(_, bytes)| *bytes).sum();
+        let copied_bytes: u64 = moves.iter().map(|reassignment| copied(reassignment, &sizes)).sum();
+        let left = total_bytes.saturating_sub(copied_bytes);
         let before = self.0.replace((Instant::now(), left));
-        let per_second = before.map_or(0, |(at, before)| {
-            let milliseconds = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
-            before.saturating_sub(left).saturating_mul(1000) / milliseconds.max(1)
+        let per_second = before.map_or(0, |(sampled_at, before)| {
+            let elapsed_ms = u64::try_from(sampled_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+            before.saturating_sub(left).saturating_mul(1000) / elapsed_ms.max(1)
         });
         Ok(Estimate { left, per_second })
     }
@@ -240,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_estimate_says_when_it_is_done() {
+    fn an_estimate_says_when_it_is_done/*>an_estimate_shows_the_remaining_time*/() {
         let check = |left, per_second, expected| {
             assert_eq!(Estimate { left, per_second }.to_string(), expected);
         };
@@ -252,9 +267,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_new_replica_lacks_is_what_the_largest_has_more() {
+    fn what_a_new_replica_lacks_is_what_the_largest_has_more/*>remaining_bytes_are_measured_against_the_largest_replica*/() {
         let partition = TopicPartition::new("t", PartitionIndex(0));
-        let one = PartitionMove {
+        let reassignment = PartitionMove {
             partition: partition.clone(),
             adding: vec![NodeId(3), NodeId(4)],
             removing: vec![NodeId(1)],
@@ -262,6 +277,6 @@ mod tests {
         };
         let size = |node, bytes| ((NodeId(node), partition.clone()), bytes);
         let sizes = Sizes::from([size(1, 100), size(2, 90), size(3, 30)]);
-        assert_eq!((left(&one, &sizes), copied(&one, &sizes)), (170, 30));
+        assert_eq!((left(&reassignment, &sizes), copied(&reassignment, &sizes)), (170, 30));
     }
 }

@@ -1,4 +1,4 @@
-//! Standard output that may be slow: who writes to it does something else meanwhile.
+//! Writes to standard output on a separate thread, so that a slow reader doesn't block the caller.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Sender, channel};
@@ -6,36 +6,39 @@ use std::thread;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-/// A thread that writes. The process may end while the thread waits for whoever reads the output: no
-/// runtime waits for it.
-pub(super) struct Output {
-    to: Sender<Vec<u8>>,
-    written: UnboundedReceiver<io::Result<()>>,
+/// The handle of a thread that writes to standard output. No runtime waits for the thread, so the
+/// process can exit while a write is blocked.
+pub(super) struct Output/*>StdoutWriter*/ {
+    /// The channel of chunks to write.
+    to/*>chunks*/: Sender<Vec<u8>>,
+    /// The result of each chunk's write.
+    written/*>results*/: UnboundedReceiver<io::Result<()>>,
 }
 
 impl Output {
-    pub(super) fn start() -> Self {
-        let (to, pieces) = channel::<Vec<u8>>();
-        let (tell, written) = unbounded_channel();
+    /// Starts the writer thread.
+    pub(super) fn start/*>spawn*/() -> Self {
+        let (chunk_sender, chunk_receiver) = channel::<Vec<u8>>();
+        let (result_sender, result_receiver) = unbounded_channel();
         thread::spawn(move || {
-            for piece in pieces {
+            for chunk in chunk_receiver {
                 let mut stdout = io::stdout().lock();
-                let outcome = stdout.write_all(&piece).and_then(|()| stdout.flush());
-                // Nobody may wait for it any more.
-                let _ = tell.send(outcome);
+                let outcome = stdout.write_all(&chunk).and_then(|()| stdout.flush());
+                // The handle may have been dropped.
+                let _ = result_sender.send(outcome);
             }
         });
-        Self { to, written }
+        Self { to: chunk_sender, written: result_receiver }
     }
 
-    /// Hands a piece over. [`Output::written`] says what became of it, and comes before the next one.
-    pub(super) fn write(&self, piece: Vec<u8>) {
-        // If the thread has ended, that is told instead.
-        let _ = self.to.send(piece);
+    /// Queues a chunk. Await its result with [`Output::written`] before submitting the next one.
+    pub(super) fn write/*>submit*/(&self, chunk: Vec<u8>) {
+        // If the thread has ended, the wait for the result reports that.
+        let _ = self.to.send(chunk);
     }
 
-    /// Waits until the piece is with whoever reads the output. Cancel-safe.
-    pub(super) async fn written(&mut self) -> io::Result<()> {
+    /// Waits until the submitted chunk is written and flushed. Cancel-safe.
+    pub(super) async fn written/*>wait_written*/(&mut self) -> io::Result<()> {
         let outcome = self.written.recv().await;
         outcome.unwrap_or_else(|| Err(io::ErrorKind::BrokenPipe.into()))
     }

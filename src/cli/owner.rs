@@ -16,89 +16,96 @@ use super::common::Failure;
 
 /// The group `nogroup`.
 const NO_GROUP: u32 = 65534;
-/// As in Linux.
-const LINKS_MAX: usize = 40;
+/// The maximum length of a chain of symbolic links, as in Linux.
+const LINKS_MAX/*>SYMLINKS_MAX*/: usize = 40;
 
-/// As whom files are used. The default is the user of this process.
+/// The user as whom files are accessed. The default is the user of this process; only root ever
+/// switches to another one.
 #[derive(Default)]
-pub struct Owner(Option<Foreign>);
+pub struct Owner/*>FileOwner*/(Option<Foreign>);
 
-struct Foreign {
-    user: u32,
-    group: u32,
-    /// What the user owns.
+/// A user other than root who controls a file that root is about to access.
+struct Foreign/*>ForeignOwner*/ {
+    user/*>uid*/: u32,
+    group/*>gid*/: u32,
+    /// The file or directory that the user owns.
     path: PathBuf,
 }
 
 impl Owner {
-    /// Who can write or replace this file. The user who has typed `sudo` is the caller, and no other user.
-    pub fn of_file(path: &Path) -> Self {
-        let is_open = ["/dev/stdin", "/dev/fd", "/proc/self/fd"]
+    /// Returns the user who can write or replace this file. The user who ran `sudo` counts as the
+    /// caller, and not as another user.
+    pub fn of_file/*>for_file*/(path: &Path) -> Self {
+        let is_open_descriptor = ["/dev/stdin", "/dev/fd", "/proc/self/fd"]
             .iter()
-            .any(|start| path.starts_with(start));
-        let caller = std::env::var("SUDO_UID")
+            .any(|prefix| path.starts_with(prefix));
+        let sudo_uid = std::env::var("SUDO_UID")
             .ok()
             .and_then(|id| id.parse().ok());
-        Self(foreign(path, caller).filter(|_| !is_open))
+        Self(foreign(path, sudo_uid).filter(|_| !is_open_descriptor))
     }
 
-    /// Who can replace the files of a security directory.
-    pub fn of_directory(dir: &Directory) -> Self {
-        let places = [dir.path().join("LOCK"), dir.authority_key()];
-        Self(places.iter().find_map(|path| foreign(path, None)))
+    /// Returns the user who can replace the files of a security directory.
+    pub fn of_directory/*>for_directory*/(dir: &Directory) -> Self {
+        let paths = [dir.path().join("LOCK"), dir.authority_key()];
+        Self(paths.iter().find_map(|path| foreign(path, None)))
     }
 
+    /// Returns whether files are accessed as another user than that of this process.
     pub(crate) fn is_foreign(&self) -> bool {
         self.0.is_some()
     }
 
-    /// A node that root runs writes keys that the owner of their folder can't read. They are not given to that user
-    /// unasked, because they open the cluster.
-    pub(crate) fn warn_of_roots_keys(&self, dir: &Directory) {
+    /// Warns if root owns the node's key, and another user owns its directory.
+    ///
+    /// A node that runs as root writes keys that this user can't read. They are not handed over
+    /// automatically, because they give access to the cluster.
+    pub(crate) fn warn_of_roots_keys/*>warn_if_root_owns_key*/(&self, dir: &Directory) {
         let key = dir.node_key_store().symlink_metadata();
         if let Some(Foreign { user, .. }) = &self.0
             && key.is_ok_and(|key| key.uid() == 0)
         {
-            let folder = dir.files();
-            // Nobody is left to tell if this fails.
+            let key_dir = dir.files();
+            // A failed write to standard error cannot be reported anywhere.
             let _ = writeln!(
                 io::stderr(),
-                "warning: root reads {folder:?} as user {user}, who can't read the node's key. If root runs the \
-                 node: chown -R root {folder:?}"
+                "warning: root reads {key_dir:?} as user {user}, who can't read the node's key. If root runs the \
+                 node: chown -R root {key_dir:?}"
             );
         }
     }
 
+    /// Returns this owner if it is another user than that of this process, and otherwise `other`.
     pub(crate) fn or(self, other: Self) -> Self {
         Self(self.0.or(other.0))
     }
 
-    /// Does `work` as the owner. So do the threads that it starts.
+    /// Runs `work` with the owner's identity. Threads that it starts inherit the identity.
     ///
     /// # Errors
-    /// Those of `work`, or the owner's identity was refused.
-    pub fn act<O: Send>(
+    /// If `work` fails, or the kernel refuses the change of identity.
+    pub fn act/*>run_as*/<O: Send>(
         &self,
         work: impl FnOnce() -> Result<O, Failure> + Send,
     ) -> Result<O, Failure> {
         let Some(Foreign { user, group, path }) = &self.0 else {
             return work();
         };
-        let who = format!("user {user}, who owns {}", path.display());
+        let description = format!("user {user}, who owns {}", path.display());
         let groups: Vec<Gid> = groups_of(*user).unwrap_or_default();
         // `chown USER DIR` leaves root's group, which may read files that the owner may not.
         let group = Gid::from_raw(if *group == 0 { NO_GROUP } else { *group });
         let user = Uid::from_raw(*user);
-        // Linux keeps the identity per thread, and this one ends with the work.
+        // Linux keeps the identity per thread, and this thread ends with the work.
         let as_owner = || {
             set_thread_groups(&groups)
                 .and_then(|()| set_thread_res_gid(group, group, group))
                 .and_then(|()| set_thread_res_uid(user, user, user))
-                .map_err(|e| Failure::refused(format!("act as {who}: {e}")))?;
+                .map_err(|e| Failure::refused(format!("cannot act as {description}: {e}")))?;
             work().map_err(|failure| {
                 if failure.message.contains("Permission denied") {
                     Failure {
-                        hint: Some(format!("Root acts here as {who}.")),
+                        hint: Some(format!("Root acts here as {description}.")),
                         ..failure
                     }
                 } else {
@@ -106,30 +113,32 @@ impl Owner {
                 }
             })
         };
-        let done = std::thread::scope(|scope| scope.spawn(as_owner).join());
-        done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        let result = std::thread::scope(|scope| scope.spawn(as_owner).join());
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
-/// The first other user who owns the file's folder, the file, or those behind its links. None unless this process is
-/// root's. The folder comes first, because its owner can swap the file between two looks.
-fn foreign(path: &Path, caller: Option<u32>) -> Option<Foreign> {
+/// Returns the first user other than root and `sudo_uid` who owns the file's directory or the file,
+/// following symbolic links. Returns `None` unless this process runs as root.
+///
+/// The directory is checked first, because its owner can swap the file between two checks.
+fn foreign/*>find_foreign_owner*/(path: &Path, sudo_uid: Option<u32>) -> Option<Foreign> {
     let first = std::path::absolute(path)
         .ok()
         .filter(|_| geteuid().is_root());
-    let next = |path: &PathBuf| Some(path.parent()?.join(path.read_link().ok()?));
-    std::iter::successors(first, next)
+    let follow_link = |path: &PathBuf| Some(path.parent()?.join(path.read_link().ok()?));
+    std::iter::successors(first, follow_link)
         .take(LINKS_MAX)
         .find_map(|path| {
-            let folder = path.parent()?;
-            let looks = [
-                (folder, folder.symlink_metadata()),
-                (folder, folder.metadata()),
+            let parent_dir = path.parent()?;
+            let candidates = [
+                (parent_dir, parent_dir.symlink_metadata()),
+                (parent_dir, parent_dir.metadata()),
                 (&*path, path.symlink_metadata()),
             ];
-            looks.into_iter().find_map(|(path, found)| {
-                let (user, group) = found.map(|found| (found.uid(), found.gid())).ok()?;
-                (user != 0 && Some(user) != caller).then(|| Foreign {
+            candidates.into_iter().find_map(|(path, metadata)| {
+                let (user, group) = metadata.map(|metadata| (metadata.uid(), metadata.gid())).ok()?;
+                (user != 0 && Some(user) != sudo_uid).then(|| Foreign {
                     user,
                     group,
                     path: path.to_owned(),
@@ -138,8 +147,9 @@ fn foreign(path: &Path, caller: Option<u32>) -> Option<Foreign> {
         })
 }
 
-/// The groups of a local user. A service often reads its settings or its key store by one of them.
-fn groups_of(user: u32) -> Option<Vec<Gid>> {
+/// Returns a local user's groups from `/etc/passwd` and `/etc/group`. A service often reads its
+/// settings or its key store through one of them.
+fn groups_of/*>groups_of_user*/(user: u32) -> Option<Vec<Gid>> {
     let users = fs::read_to_string("/etc/passwd").ok()?;
     let (name, primary) =
         users
@@ -149,14 +159,14 @@ fn groups_of(user: u32) -> Option<Vec<Gid>> {
                 _ => None,
             })?;
     let groups = fs::read_to_string("/etc/group").ok()?;
-    let others = groups
+    let supplementary = groups
         .lines()
         .filter_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
-            [_, _, id, members] if members.split(',').any(|one| one == name) => Some(id),
+            [_, _, id, members] if members.split(',').any(|member| member == name) => Some(id),
             _ => None,
         });
     Some(
-        others
+        supplementary
             .chain([primary])
             .flat_map(str::parse)
             .map(Gid::from_raw)
@@ -174,24 +184,25 @@ mod tests {
     fn only_root_becomes_the_owner_and_never_keeps_its_group() {
         let identity = || (geteuid().as_raw(), getegid().as_raw());
         let dir = tempfile::tempdir().unwrap();
-        let own = identity();
+        let original = identity();
         let inside = || {
             Owner::of_directory(&Directory::at(dir.path()))
                 .act(|| Ok(identity()))
                 .ok()
                 .unwrap()
         };
-        assert_eq!(inside(), own);
+        assert_eq!(inside(), original);
         if geteuid().is_root() {
             for (group, expected) in [(54322, 54322), (0, NO_GROUP)] {
                 std::os::unix::fs::chown(dir.path(), Some(54321), Some(group)).unwrap();
                 assert_eq!(inside(), (54321, expected));
             }
         } else {
-            // Past the capture of `cargo test`. The gate fails for this word.
+            // Write directly, to bypass the output capture of `cargo test`. CI fails on the word
+            // SKIPPED.
             let line = b"\nbecoming the owner of a directory: SKIPPED: needs root\n";
             io::stderr().write_all(line).unwrap();
         }
-        assert_eq!(identity(), own);
+        assert_eq!(identity(), original);
     }
 }

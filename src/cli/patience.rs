@@ -1,4 +1,4 @@
-//! Says why a command waits, while the client tries again and again.
+//! Reports why a command is stalled, while the client keeps retrying.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,34 +11,36 @@ use super::common::say;
 use super::recover::{NO_CONTROLLER, QUORUM_LOST};
 use super::screen::impatient;
 
-/// A silence that nobody asks about.
-const QUIET_MAX: Duration = Duration::from_secs(3);
-/// How long until the same is said again.
-const SAY_AGAIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How long a command may wait before the cause is printed.
+const QUIET_MAX/*>STALL_THRESHOLD*/: Duration = Duration::from_secs(3);
+/// The time after which an unchanged cause is printed again.
+const SAY_AGAIN/*>REPEAT_INTERVAL*/: Duration = Duration::from_secs(10);
+const LOOK_EVERY/*>STALL_CHECK_INTERVAL*/: Duration = Duration::from_millis(500);
 
-/// Watches how records get on, until it is dropped.
-pub(super) struct Patience {
-    /// Since when records wait without any news; None while there are none.
-    waits: Arc<Mutex<Option<Instant>>>,
+/// Prints the cause when the records of `produce` make no progress. Its task stops when it is
+/// dropped.
+pub(super) struct Patience/*>ProduceStallReporter*/ {
+    /// The time since which records have waited without progress. `None` while no records wait.
+    waits/*>waiting_since*/: Arc<Mutex<Option<Instant>>>,
     task: JoinHandle<()>,
 }
 
 impl Patience {
-    pub(super) fn start(client: Client) -> Self {
-        let waits = Arc::new(Mutex::new(None));
-        let task = tokio::spawn(watch(client, Arc::clone(&waits)));
-        Self { waits, task }
+    pub(super) fn start/*>spawn*/(client: Client) -> Self {
+        let waiting_since = Arc::new(Mutex::new(None));
+        let task = tokio::spawn(watch(client, Arc::clone(&waiting_since)));
+        Self { waits: waiting_since, task }
     }
 
-    /// Whether records are waited for now.
-    pub(super) fn waits(&self, waits: bool) {
+    /// Records whether any records are waiting for delivery. A wait that has already begun keeps
+    /// its start time.
+    pub(super) fn waits/*>set_waiting*/(&self, is_waiting: bool) {
         let mut since = self.waits.lock().unwrap_or_else(PoisonError::into_inner);
-        *since = waits.then(|| since.unwrap_or_else(Instant::now));
+        *since = is_waiting.then(|| since.unwrap_or_else(Instant::now));
     }
 
-    /// One of them is written, or given up.
-    pub(super) fn news(&self) {
+    /// Restarts the stall timer, because a record was delivered or has failed.
+    pub(super) fn news/*>record_progress*/(&self) {
         let mut since = self.waits.lock().unwrap_or_else(PoisonError::into_inner);
         *since = since.map(|_| Instant::now());
     }
@@ -50,64 +52,71 @@ impl Drop for Patience {
     }
 }
 
-async fn watch(client: Client, waits: Arc<Mutex<Option<Instant>>>) {
-    let mut looks = interval(LOOK_EVERY);
-    let mut said: Option<(Instant, String)> = None;
+/// Prints the client's last error whenever records have waited longer than [`QUIET_MAX`]. Never
+/// returns.
+async fn watch/*>report_produce_stalls*/(client: Client, waiting_since: Arc<Mutex<Option<Instant>>>) {
+    let mut ticks = interval(LOOK_EVERY);
+    let mut last_report: Option<(Instant, String)> = None;
     loop {
-        looks.tick().await;
-        let since = *waits.lock().unwrap_or_else(PoisonError::into_inner);
+        ticks.tick().await;
+        let since = *waiting_since.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(since) = since.filter(|since| since.elapsed() >= QUIET_MAX) else {
             continue;
         };
-        let why = match client.trouble().since(since) {
+        let reason = match client.trouble().since(since) {
             Some(error) => error.to_string(),
-            None => "no broker has answered yet".to_owned(),
+            None => "no broker has responded yet".to_owned(),
         };
-        let is_new = |(at, text): &(Instant, String)| *text != why || at.elapsed() >= SAY_AGAIN;
-        if said.as_ref().is_none_or(is_new) {
+        let is_due = |(printed_at, text): &(Instant, String)| *text != reason || printed_at.elapsed() >= SAY_AGAIN;
+        if last_report.as_ref().is_none_or(is_due) {
             say(&format!(
-                "corelog: nothing is written, and it is tried again: {why}"
+                "corelog: records are not being written, retrying: {reason}"
             ));
-            said = Some((Instant::now(), why));
+            last_report = Some((Instant::now(), reason));
         }
     }
 }
 
-/// Runs beside a command until it ends, and says each new cause of a wait.
-pub(super) async fn explain_waits(client: Client) {
-    let mut may_ask = true;
-    let mut said = None;
+/// Prints each new reason why a command is still waiting. Runs in the background until the command
+/// ends.
+pub(super) async fn explain_waits/*>report_stalls*/(client: Client) {
+    let mut may_query_health = true;
+    let mut last_report = None;
     loop {
         sleep(QUIET_MAX / 2).await;
-        // Earlier trouble has passed: the client tries again at least once per second.
+        // Errors before this point are resolved or will recur: the client retries at least once per
+        // second.
         let since = Instant::now();
         sleep(QUIET_MAX / 2).await;
         let mut cause = None;
-        if may_ask {
+        if may_query_health {
             match controller_problem(&client).await {
                 Ok(problem) => cause = problem,
                 // A user without the ACL would fill the audit log with denials.
-                Err(error) => may_ask = error.is_retriable(),
+                Err(error) => may_query_health = error.is_retriable(),
             }
         }
         let cause = cause.or_else(|| Some(client.trouble().since(since)?.to_string()));
-        if let Some(why) = cause.filter(|why| said.as_ref() != Some(why)) {
-            say(&format!("corelog: still waiting: {why}"));
-            said = Some(why);
+        if let Some(reason) = cause.filter(|reason| last_report.as_ref() != Some(reason)) {
+            say(&format!("corelog: still waiting: {reason}"));
+            last_report = Some(reason);
         }
     }
 }
 
-/// A broker answers in order, so a question on the command's own connection would wait as long as the command.
-async fn controller_problem(client: &Client) -> Result<Option<String>, Error> {
+/// Returns the message of a health problem about a missing controller or a lost controller quorum.
+///
+/// Uses a second client. A broker responds in order, so a request on the command's own connection
+/// would wait as long as the command.
+async fn controller_problem/*>fetch_controller_problem*/(client: &Client) -> Result<Option<String>, Error> {
     let addresses: Vec<String> = client
         .known()
         .brokers
         .values()
         .map(Broker::address)
         .collect();
-    let second = Client::connect_secure(&addresses, impatient(), client.security().clone()).await?;
-    let mut problems = second.health().await?.problems.into_iter();
-    let found = problems.find(|one| [QUORUM_LOST, NO_CONTROLLER].contains(&one.kind.as_str()));
-    Ok(found.map(|problem| problem.message))
+    let second_client = Client::connect_secure(&addresses, impatient(), client.security().clone()).await?;
+    let mut problems = second_client.health().await?.problems.into_iter();
+    let controller_problem = problems.find(|finding| [QUORUM_LOST, NO_CONTROLLER].contains(&finding.kind.as_str()));
+    Ok(controller_problem.map(|problem| problem.message))
 }

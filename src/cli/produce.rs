@@ -1,4 +1,4 @@
-//! `corelog produce`.
+//! `corelog produce`: writes the records on standard input to topics.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,29 +17,31 @@ use super::input::{Input, Reader, read};
 use super::json::{COPY_HELP, JsonReader, JsonRecord, is_printed_record};
 use super::moment::parse_time;
 use super::patience::Patience;
-use super::selection::parse_index;
+use super::selection::parse_partition_index;
 use super::start::now;
 use super::tally::{Flying, Tally};
-use super::template::{Field, HELP, InputRecord, Template, parse_template};
+use super::template::{Field, TEMPLATE_HELP, InputRecord, Template, parse_template};
 use super::timestamps::TimestampCheck;
 
-/// Deliveries that are waited for at most before more input is read.
+/// The number of pending deliveries at which reading more input pauses.
 const IN_FLIGHT_MAX: usize = 10_000;
-/// Once no more can be written, how long it waits for the next outcome of what is under way.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How long to wait for the next pending delivery after a fatal error.
+const SILENCE_MAX/*>FINAL_DELIVERY_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-const TOO_FEW_PARTITIONS: &str = "Give the topic as many partitions as the original has ('corelog topic \
+/// The hint for input that names a partition which the topic doesn't have.
+const TOO_FEW_PARTITIONS/*>TOO_FEW_PARTITIONS_HINT*/: &str = "Give the topic as many partitions as the original has ('corelog topic \
     add-partitions'), or place records by their keys with --repartition.";
-const JSON_AS_VALUES: &str = "corelog: warning: the input looks like the output of 'consume --format \
+/// The warning for JSON records that are piped in without `-f json`.
+const JSON_AS_VALUES/*>JSON_AS_VALUES_WARNING*/: &str = "corelog: warning: the input looks like the output of 'consume --format \
     json', and each line is stored as a value. To copy the records themselves, add -f json.";
 
-/// Write records from standard input, one per line, and print where each went.
+/// Write records from standard input, one per line, and print the partition and offset of each.
 #[derive(Args)]
-#[command(after_help = format!("{HELP}\n\n{COPY_HELP}"))]
-pub(crate) struct Produce {
-    /// Where records go whose topic the format does not give. With -f json, where all records go.
+#[command(after_help = format!("{TEMPLATE_HELP}\n\n{COPY_HELP}"))]
+pub(crate) struct Produce/*>ProduceArgs*/ {
+    /// The topic for records whose format names none. With -f json, the topic for all records.
     topic: Option<String>,
-    /// As Kafka's console producer names the topic.
+    /// The topic as a flag, as Kafka's console producer takes it.
     #[arg(
         long = "topic",
         value_name = "TOPIC",
@@ -47,24 +49,26 @@ pub(crate) struct Produce {
         conflicts_with = "topic"
     )]
     flagged: Option<String>,
-    /// The key of every record; the format may give each its own.
+    /// The key for records that have none in the input.
     #[arg(short, long)]
     key: Option<String>,
     /// A header of every record, as KEY:VALUE or KEY=VALUE; may be repeated.
-    #[arg(short = 'H', long = "header", value_name = "KEY:VALUE", value_parser = header)]
+    #[arg(short = 'H', long = "header", value_name = "KEY:VALUE", value_parser = parse_header_flag)]
     headers: Vec<(String, String)>,
-    /// The partition; by the key, or round-robin, if not given. With -f json, the one that each line names.
-    #[arg(short, long, value_parser = parse_index)]
+    /// The partition to write to. Default: chosen by key, or round-robin; with -f json, the one
+    /// that each line names.
+    #[arg(short, long, value_parser = parse_partition_index)]
     partition: Option<PartitionIndex>,
-    /// Place records by the key, or round-robin, whatever partition the input names: for copying to a topic
-    /// with another number of partitions.
+    /// Ignore the partitions in the input, and choose by key or round-robin. Use this to copy to a
+    /// topic with another number of partitions.
     #[arg(long, conflicts_with = "partition")]
     repartition: bool,
-    /// The form of records in the input: a format, or json for what 'consume --format json' prints. Where
-    /// they have several fields, empty lines are skipped, and one that lacks a field ends the command.
-    #[arg(short, long = "input-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = input_format)]
+    /// The format of the input records, or json for the output of 'consume --format json'. If the
+    /// format has several fields, empty lines are skipped, and a line that lacks a field ends the
+    /// command.
+    #[arg(short, long = "input-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_input_format)]
     f: InputFormat,
-    /// How the input was saved. Lines may end with CRLF, and a byte order mark is not stored.
+    /// The encoding of the input. Lines may end with CRLF, and a byte order mark is not stored.
     #[arg(long, value_enum, default_value = "auto", ignore_case = true)]
     encoding: InputEncoding,
     /// How batches are compressed.
@@ -89,14 +93,16 @@ pub(crate) struct Produce {
     common: Common,
 }
 
+/// The value of `produce -f`: a template, or lines of JSON.
 #[derive(Clone)]
 enum InputFormat {
     Template(Template),
     Json,
 }
 
-/// As a template, `json` has no field, and so could not be read.
-fn input_format(text: &str) -> Result<InputFormat, String> {
+/// Parses `json` or a template. The two can't be confused: as a template, `json` has no field and
+/// would be invalid.
+fn parse_input_format(text: &str) -> Result<InputFormat, String> {
     if text.eq_ignore_ascii_case("json") {
         Ok(InputFormat::Json)
     } else {
@@ -104,8 +110,9 @@ fn input_format(text: &str) -> Result<InputFormat, String> {
     }
 }
 
+/// The values of `--compression`.
 #[derive(Clone, Copy, ValueEnum)]
-enum Compression {
+enum Compression/*>CompressionArg*/ {
     None,
     Gzip,
     Snappy,
@@ -113,6 +120,7 @@ enum Compression {
     Zstd,
 }
 
+/// The values of `--acks`.
 #[derive(Clone, Copy, ValueEnum)]
 enum AcksArg {
     #[value(name = "0")]
@@ -123,7 +131,8 @@ enum AcksArg {
     All,
 }
 
-fn header(text: &str) -> Result<(String, String), String> {
+/// Parses the `KEY:VALUE` or `KEY=VALUE` of `--header`.
+fn parse_header_flag(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once([':', '=']).ok_or("give it as KEY:VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }
@@ -134,7 +143,9 @@ impl Produce {
         run(self.produce())
     }
 
-    fn options(&self) -> ProducerOptions {
+    /// Returns the producer's options. It creates missing topics, and is idempotent with
+    /// `acks=all`.
+    fn options/*>producer_options*/(&self) -> ProducerOptions {
         let acks = match self.acks {
             AcksArg::None => Acks::None,
             AcksArg::Leader => Acks::Leader,
@@ -155,74 +166,77 @@ impl Produce {
         }
     }
 
+    /// Sends records until the input ends or a fatal error occurs, and reports the deliveries in
+    /// input order.
     async fn produce(self) -> Result<(), Failure> {
         let reader = match &self.f {
-            InputFormat::Template(f) => Reader::Template(f.reader().map_err(Failure::usage)?),
+            InputFormat::Template(template) => Reader::Template(template.reader().map_err(Failure::usage)?),
             InputFormat::Json => Reader::Json(JsonReader::default()),
         };
         let client = self.common.client_with(Options::default()).await?;
         let producer = Producer::new(&client, self.options())?;
         let mut input = read(reader, self.encoding);
-        let mut flying = Flying::default();
+        let mut in_flight = Flying::default();
         let mut tally = Tally::new(self.quiet);
-        let mut reads = true;
+        let mut is_reading = true;
         let mut timestamps = TimestampCheck::new(client.clone());
-        let patience = Patience::start(client);
-        while reads || !flying.is_empty() {
-            patience.waits(!flying.is_empty());
-            let may_read = reads && flying.len() < IN_FLIGHT_MAX;
+        let stall_reporter = Patience::start(client);
+        while is_reading || !in_flight.is_empty() {
+            stall_reporter.waits(!in_flight.is_empty());
+            let may_read = is_reading && in_flight.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
-                (line, outcome) = flying.next() => {
-                    patience.news();
+                (line, outcome) = in_flight.next() => {
+                    stall_reporter.news();
                     match outcome {
                         Ok(delivered) => tally.delivered(|| self.line(&delivered)),
                         Err(error) => tally.failed(line, &error),
                     }
-                    reads &= !tally.is_over();
+                    is_reading &= !tally.is_over();
                 }
-                group = input.recv(), if may_read => match group {
+                batch = input.recv(), if may_read => match batch {
                     Some(Ok(records)) => {
-                        patience.waits(true);
-                        let sent = self.send(&producer, records, &mut flying, &mut tally, &mut timestamps);
-                        reads = sent.await;
+                        stall_reporter.waits(true);
+                        let sent = self.send(&producer, records, &mut in_flight, &mut tally, &mut timestamps);
+                        is_reading = sent.await;
                     }
-                    // What was read before is delivered all the same.
-                    Some(Err(wrong)) => {
-                        tally.wrong = Some(Failure::usage(wrong));
-                        reads = false;
+                    // The records before the invalid line are still delivered.
+                    Some(Err(message)) => {
+                        tally.wrong = Some(Failure::usage(message));
+                        is_reading = false;
                     }
-                    None => reads = false,
+                    None => is_reading = false,
                 },
                 () = sleep(SILENCE_MAX), if tally.is_over() => break,
             }
         }
-        tally.end(flying.len() as u64)
+        tally.end(in_flight.len() as u64)
     }
 
-    /// Whether more may be read.
-    async fn send(
+    /// Passes the records to the producer. Returns false if an invalid record or a fatal error must
+    /// end the reading.
+    async fn send/*>send_records*/(
         &self,
         producer: &Producer,
         records: Vec<Input>,
-        flying: &mut Flying,
+        in_flight: &mut Flying,
         tally: &mut Tally,
         timestamps: &mut TimestampCheck,
     ) -> bool {
         for input in records {
             let (line, record) = match self.record(input) {
-                Ok(found) => found,
-                Err(wrong) => {
-                    tally.wrong = Some(wrong);
+                Ok(built) => built,
+                Err(failure) => {
+                    tally.wrong = Some(failure);
                     return false;
                 }
             };
-            let stamped = record.timestamp.map(|at| (record.topic.clone(), at));
+            let to_check = record.timestamp.map(|time| (record.topic.clone(), time));
             let names_partition = record.partition.is_some() && self.partition.is_none();
             match producer.send(record).await {
                 Ok(delivery) => {
-                    flying.push(line, delivery);
-                    if let Some((topic, timestamp)) = stamped {
+                    in_flight.push(line, delivery);
+                    if let Some((topic, timestamp)) = to_check {
                         timestamps.check(topic, timestamp, line).await;
                     }
                 }
@@ -242,8 +256,8 @@ impl Produce {
         true
     }
 
-    /// The record to write, and its line in the input.
-    fn record(&self, input: Input) -> Result<(u64, NewRecord), Failure> {
+    /// Combines a parsed record with the flags. Returns its line number, and the record to produce.
+    fn record/*>build_record*/(&self, input: Input) -> Result<(u64, NewRecord), Failure> {
         let (line, mut record) = match input {
             Input::Template(InputRecord { line, fields }) => (line, self.of_fields(fields, line)?),
             Input::Json(json) => (json.line, self.of_json(json)),
@@ -269,8 +283,9 @@ impl Produce {
         Ok((line, record))
     }
 
-    /// What the command line says of every record.
-    fn of_flags(&self) -> NewRecord {
+    /// Returns a record with an empty value, and the topic, partition, key and headers of the
+    /// command line.
+    fn of_flags/*>record_from_flags*/(&self) -> NewRecord {
         NewRecord {
             topic: self.topic.clone().unwrap_or_default(),
             partition: self.partition,
@@ -285,8 +300,9 @@ impl Produce {
         }
     }
 
-    /// A line says where its record came from, so the command line decides where it goes.
-    fn of_json(&self, json: JsonRecord) -> NewRecord {
+    /// Builds a record from a line of JSON. The flags override its topic and partition, because
+    /// these name where the record came from.
+    fn of_json/*>record_from_json*/(&self, json: JsonRecord) -> NewRecord {
         let flags = self.of_flags();
         NewRecord {
             topic: self.topic.clone().or(json.topic).unwrap_or_default(),
@@ -298,19 +314,21 @@ impl Produce {
         }
     }
 
-    fn of_fields(&self, fields: Vec<(Field, Bytes)>, line: u64) -> Result<NewRecord, Failure> {
-        let wrong = |why| Failure::usage(format!("line {line} of the input: {why}"));
+    /// Builds a record from the fields of a template, with the flags as defaults.
+    fn of_fields/*>record_from_fields*/(&self, fields: Vec<(Field, Bytes)>, line: u64) -> Result<NewRecord, Failure> {
+        let invalid = |reason| Failure::usage(format!("line {line} of the input: {reason}"));
         let mut record = self.of_flags();
         for (field, bytes) in fields {
             match field {
                 Field::Topic => record.topic = String::from_utf8_lossy(&bytes).into_owned(),
                 Field::Key => record.key = Some(bytes),
                 Field::Value => record.value = Some(bytes),
-                Field::Timestamp => record.timestamp = Some(timestamp(&bytes).map_err(wrong)?),
+                Field::Timestamp => record.timestamp = Some(timestamp(&bytes).map_err(invalid)?),
                 Field::Partition => {
-                    let index = parse_index(&String::from_utf8_lossy(&bytes));
-                    record.partition = Some(index.map_err(wrong)?);
+                    let index = parse_partition_index(&String::from_utf8_lossy(&bytes));
+                    record.partition = Some(index.map_err(invalid)?);
                 }
+                // `Headers` is the only other field that an input template may have.
                 _ => record.headers.extend(headers(&bytes)),
             }
         }
@@ -320,7 +338,8 @@ impl Produce {
         Ok(record)
     }
 
-    fn line(&self, delivered: &Delivered) -> String {
+    /// Formats the partition, offset and timestamp of a delivered record, as text or JSON.
+    fn line/*>format_delivery*/(&self, delivered: &Delivered) -> String {
         let partition = delivered.partition.partition.0;
         let offset = delivered.offset.map(|o| o.0);
         let timestamp = delivered.timestamp.0;
@@ -339,21 +358,22 @@ impl Produce {
     }
 }
 
-/// A number is always milliseconds here, as `consume` prints it; -1 stands for none.
-fn timestamp(bytes: &[u8]) -> Result<TimestampMs, String> {
+/// Parses the field `%d`. A number is always milliseconds here, as `consume` prints it; -1 stands
+/// for none.
+fn timestamp/*>parse_timestamp_field*/(bytes: &[u8]) -> Result<TimestampMs, String> {
     let text = String::from_utf8_lossy(bytes);
     let millis = text.trim().parse().map(TimestampMs);
     millis.or_else(|_| parse_time(&text, now()))
 }
 
-/// k=v,k=v.
-fn headers(bytes: &Bytes) -> Vec<(Bytes, Option<Bytes>)> {
+/// Parses the field `%h`, as in `k=v,k=v`. A header without `=` has a null value.
+fn headers/*>parse_headers_field*/(bytes: &Bytes) -> Vec<(Bytes, Option<Bytes>)> {
     let pairs = bytes.split(|b| *b == b',').filter(|pair| !pair.is_empty());
     pairs
         .map(|pair| match pair.iter().position(|b| *b == b'=') {
-            Some(at) => {
-                let value = bytes.slice_ref(&pair[at + 1..]);
-                (bytes.slice_ref(&pair[..at]), Some(value))
+            Some(position) => {
+                let value = bytes.slice_ref(&pair[position + 1..]);
+                (bytes.slice_ref(&pair[..position]), Some(value))
             }
             None => (bytes.slice_ref(pair), None),
         })

@@ -1,10 +1,11 @@
-//! Lengths of time and sizes on the command line: `1.5h`, `1h30m`, `64KiB`. The units are those of settings.
+//! Parses durations and sizes on the command line: `1.5h`, `1h30m`, `64KiB`. The units are the same
+//! as in settings.
 
 use std::time::Duration;
 
 use corelog_base::Unit;
 
-/// A length of time. A bare number is seconds.
+/// Parses a duration such as `500ms` or `1h30m`. A bare number is seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let millis = amount(Unit::Milliseconds, text)?;
     let seconds = millis.map(|ms| ms / 1000.0).or_else(|| number(text));
@@ -12,30 +13,34 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| "give a time such as 10s, 500ms or 2m".to_owned())
 }
 
-/// A size. A bare number is bytes.
+/// Parses a size such as `64KiB` into bytes. A bare number is bytes.
 pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
     let bytes = with_unit(Unit::Bytes, text)?.and_then(|bytes| usize::try_from(bytes).ok());
     let bytes = bytes.or_else(|| text.trim().parse().ok());
     bytes.ok_or_else(|| "give a number of bytes, or a size such as 64KiB or 1MB".to_owned())
 }
 
-/// A text that names its unit, as a whole number of `unit`. None for any other text, also for a bare number.
+/// Converts a text with a unit suffix into a whole number of `unit`. Returns `None` for any other
+/// text, including a bare number.
 ///
 /// # Errors
-/// Both readings of a text that has two.
-pub(crate) fn with_unit(unit: Unit, text: &str) -> Result<Option<i64>, String> {
-    /// Up to here a float holds every whole number.
+/// If the suffix is ambiguous. The message names both meanings.
+pub(crate) fn with_unit/*>parse_with_unit*/(unit: Unit, text: &str) -> Result<Option<i64>, String> {
+    /// The bound up to which an `f64` represents every integer exactly.
     const EXACT_MAX: f64 = (1u64 << 53) as f64;
+    /// The distance from an integer that counts as a rounding error, as in `1.1MB`.
+    const ROUNDING_TOLERANCE: f64 = 1e-3;
     let Some(amount) = amount(unit, text)? else {
         return Ok(None);
     };
-    let is_whole = amount < EXACT_MAX && (amount - amount.round()).abs() < 1e-3;
-    let whole = is_whole.then(|| amount.round() as i64);
-    Ok(unit.convert(text).or(whole))
+    let is_integer = amount < EXACT_MAX && (amount - amount.round()).abs() < ROUNDING_TOLERANCE;
+    let integer = is_integer.then(|| amount.round() as i64);
+    Ok(unit.convert(text).or(integer))
 }
 
-/// The sum of all terms, such as `1h` and `30m`. Only a time has more than one.
-fn amount(unit: Unit, text: &str) -> Result<Option<f64>, String> {
+/// Adds up terms such as `1h` and `30m`, in `unit`. Only a duration may have several terms. Returns
+/// `None` for invalid text, and an error for an ambiguous suffix.
+fn amount/*>sum_terms*/(unit: Unit, text: &str) -> Result<Option<f64>, String> {
     let text = text.trim();
     let mut rest = text;
     let mut sum = None;
@@ -44,29 +49,29 @@ fn amount(unit: Unit, text: &str) -> Result<Option<f64>, String> {
         let (count, after) = rest.split_at(rest.find(|c| !is_digit(c)).unwrap_or(rest.len()));
         let (suffix, after) = after.split_at(after.find(is_digit).unwrap_or(after.len()));
         let term = format!("{count}{}", suffix.trim());
-        let one = format!("1{}", suffix.trim());
-        if let Some(both) = unit.ambiguity(&term) {
-            return Err(format!("{term} {both}"));
+        let unit_term = format!("1{}", suffix.trim());
+        if let Some(ambiguity) = unit.ambiguity(&term) {
+            return Err(format!("{term} {ambiguity}"));
         }
         let Some(count) = number(count) else {
             return Ok(None);
         };
-        if let Some(both) = unit.ambiguity(&one) {
-            return Err(format!("the unit of {term} is not clear. {one} {both}"));
+        if let Some(ambiguity) = unit.ambiguity(&unit_term) {
+            return Err(format!("the unit of {term} is ambiguous. {unit_term} {ambiguity}"));
         }
-        let Some(each) = unit.convert(&one) else {
+        let Some(factor) = unit.convert(&unit_term) else {
             return Ok(None);
         };
         if sum.is_some() && unit == Unit::Bytes {
             return Ok(None);
         }
-        sum = Some(sum.unwrap_or(0.0) + count * each as f64);
+        sum = Some(sum.unwrap_or(0.0) + count * factor as f64);
         rest = after;
     }
     Ok(sum)
 }
 
-fn number(text: &str) -> Option<f64> {
+fn number/*>parse_float*/(text: &str) -> Option<f64> {
     text.trim().parse().ok()
 }
 
@@ -89,11 +94,11 @@ mod tests {
             let expected = Ok(Duration::from_micros(micros));
             assert_eq!(parse_duration(text), expected, "{text}");
         }
-        for wrong in ["", "-1", "-1s", "1h30", "1,5h", "s", "1KiB", "NaN", "inf"] {
-            assert!(parse_duration(wrong).is_err(), "{wrong}");
+        for invalid in ["", "-1", "-1s", "1h30", "1,5h", "s", "1KiB", "NaN", "inf"] {
+            assert!(parse_duration(invalid).is_err(), "{invalid}");
         }
-        let refused = parse_duration("2M").unwrap_err();
-        assert!(refused.contains("2 minutes or 2 months"), "{refused}");
+        let error = parse_duration("2M").unwrap_err();
+        assert!(error.contains("2 minutes or 2 months"), "{error}");
     }
 
     #[test]
@@ -106,16 +111,16 @@ mod tests {
         ] {
             assert_eq!(parse_size(text), Ok(bytes), "{text}");
         }
-        for wrong in ["", "-1", "0.5", "0.1KiB", "1KiB1B", "1s"] {
-            assert!(parse_size(wrong).is_err(), "{wrong}");
+        for invalid in ["", "-1", "0.5", "0.1KiB", "1KiB1B", "1s"] {
+            assert!(parse_size(invalid).is_err(), "{invalid}");
         }
-        for (text, both) in [
+        for (text, ambiguity) in [
             ("1k", "1KB or 1KiB"),
             ("1.5M", "1MB or 1MiB"),
             ("8Mb", "bits"),
         ] {
-            let refused = parse_size(text).unwrap_err();
-            assert!(refused.contains(both), "{refused}");
+            let error = parse_size(text).unwrap_err();
+            assert!(error.contains(ambiguity), "{error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `corelog quota`.
+//! `corelog quota`: sets, lists and deletes client quotas.
 
 use std::net::IpAddr;
 use std::process::ExitCode;
@@ -11,25 +11,28 @@ use super::common::{Common, Failure, print, print_json, run, table};
 use super::quantity::parse_size;
 use super::terminal::visible;
 
-/// The types of entities: Kafka's name, the key in JSON, and the column.
-const TYPES: [(&str, &str, &str); 3] = [
+/// The types of quota entities, each with Kafka's name, its JSON key and its table column.
+const TYPES/*>ENTITY_TYPES*/: [(&str, &str, &str); 3] = [
     ("user", "user", "USER"),
     ("client-id", "client_id", "CLIENT ID"),
     ("ip", "ip", "IP"),
 ];
-/// How Kafka's tools show the entity that stands for all without a quota of their own.
-const DEFAULT: &str = "<default>";
+/// The name that Kafka's tools show for the default entity, which covers all without a quota of
+/// their own.
+const DEFAULT/*>DEFAULT_ENTITY*/: &str = "<default>";
 
-/// Limit how much a user or a client id may ask of each node.
+/// Limit the load that a user or a client id may put on each node.
 #[derive(Args)]
-pub(crate) struct Quota {
+pub(crate) struct Quota/*>QuotaArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog quota`.
 #[derive(Subcommand)]
-enum Command {
-    /// Set limits, such as: corelog quota set billing --produce 10MB. Others stay as they are.
+enum Command/*>QuotaCommand*/ {
+    /// Set limits, such as: corelog quota set billing --produce 10MB. Other limits stay as they
+    /// are.
     Set(Set),
     /// List the quotas.
     #[command(visible_alias = "ls")]
@@ -39,22 +42,24 @@ enum Command {
     Delete(Delete),
 }
 
+/// The flags that select the user, client id or IP address of a quota.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
-struct Whom {
-    /// This user.
-    #[arg(value_parser = user)]
+struct Whom/*>QuotaEntityArgs*/ {
+    /// The user to which the quota applies.
+    #[arg(value_parser = parse_quota_user)]
     user: Option<String>,
     /// Each user that has no quota of its own.
     #[arg(long, conflicts_with = "user")]
     default_user: bool,
-    /// This client id; with a user, only that user's clients of this id.
+    /// The client id to which the quota applies; with a user, only that user's clients with this
+    /// id.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     /// Each client id that has no quota of its own.
     #[arg(long, conflicts_with = "client_id")]
     default_client_id: bool,
-    /// This IP address. It can only have --connections.
+    /// The IP address to which the quota applies. Its only possible limit is --connections.
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["user", "default_user", "client_id", "default_client_id"])]
     ip: Option<IpAddr>,
     /// Each IP address that has no quota of its own.
@@ -62,40 +67,43 @@ struct Whom {
     default_ip: bool,
 }
 
+/// The arguments of `corelog quota set`.
 #[derive(Args)]
 #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
-struct Set {
+struct Set/*>SetQuotaArgs*/ {
     #[command(flatten)]
-    whom: Whom,
-    /// Bytes per second that it may produce, such as 10MB.
-    #[arg(long, aliases = ["write", "producer-byte-rate"], group = "limits", value_name = "BYTES", value_parser = bytes)]
+    whom/*>entity*/: Whom,
+    /// The maximum produce rate in bytes per second, such as 10MB.
+    #[arg(long, aliases = ["write", "producer-byte-rate"], group = "limits", value_name = "BYTES", value_parser = parse_byte_rate)]
     produce: Option<f64>,
-    /// Bytes per second that it may fetch.
-    #[arg(long, aliases = ["read", "consume", "consumer-byte-rate"], group = "limits", value_name = "BYTES", value_parser = bytes)]
+    /// The maximum fetch rate in bytes per second.
+    #[arg(long, aliases = ["read", "consume", "consumer-byte-rate"], group = "limits", value_name = "BYTES", value_parser = parse_byte_rate)]
     fetch: Option<f64>,
-    /// The time that its requests may take, in percent of one core.
-    #[arg(long, alias = "request-percentage", group = "limits", value_name = "PERCENT", value_parser = number)]
+    /// The maximum time spent on requests, in percent of one core.
+    #[arg(long, alias = "request-percentage", group = "limits", value_name = "PERCENT", value_parser = parse_positive_number)]
     request_time: Option<f64>,
-    /// Partitions per second that it may create or delete.
-    #[arg(long, alias = "controller-mutation-rate", group = "limits", value_name = "N", value_parser = number)]
+    /// The maximum number of partitions created or deleted per second.
+    #[arg(long, alias = "controller-mutation-rate", group = "limits", value_name = "N", value_parser = parse_positive_number)]
     mutations: Option<f64>,
     /// Connections per second that an IP address may open.
-    #[arg(long, alias = "connection-creation-rate", group = "limits", value_name = "N", value_parser = number)]
+    #[arg(long, alias = "connection-creation-rate", group = "limits", value_name = "N", value_parser = parse_positive_number)]
     connections: Option<f64>,
     #[command(flatten)]
     common: Common,
 }
 
+/// The arguments of `corelog quota list`.
 #[derive(Args)]
-struct List {
+struct List/*>ListQuotasArgs*/ {
     #[command(flatten)]
     common: Common,
 }
 
+/// The arguments of `corelog quota delete`.
 #[derive(Args)]
-struct Delete {
+struct Delete/*>DeleteQuotaArgs*/ {
     #[command(flatten)]
-    whom: Whom,
+    whom/*>entity*/: Whom,
     /// Only these limits, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', value_name = "LIMIT")]
     only: Vec<Limit>,
@@ -103,8 +111,9 @@ struct Delete {
     common: Common,
 }
 
+/// A kind of limit that a quota can have.
 #[derive(Clone, Copy, ValueEnum)]
-enum Limit {
+enum Limit/*>QuotaLimit*/ {
     Produce,
     Fetch,
     RequestTime,
@@ -113,8 +122,8 @@ enum Limit {
 }
 
 impl Limit {
-    /// Kafka's key, and the column.
-    fn names(self) -> (&'static str, &'static str) {
+    /// Returns Kafka's key for this limit, and the heading of its table column.
+    fn names/*>key_and_column*/(self) -> (&'static str, &'static str) {
         match self {
             Self::Produce => ("producer_byte_rate", "PRODUCE B/S"),
             Self::Fetch => ("consumer_byte_rate", "FETCH B/S"),
@@ -125,27 +134,31 @@ impl Limit {
     }
 }
 
-fn user(text: &str) -> Result<String, String> {
+/// Parses the user of a quota. Rejects `*` and `<default>`, for which there is `--default-user`.
+fn parse_quota_user(text: &str) -> Result<String, String> {
     match text {
-        "*" | DEFAULT => Err("--default-user stands for all users".to_owned()),
-        _ => super::user::name(text),
+        "*" | DEFAULT => Err("use --default-user for all users".to_owned()),
+        _ => super::user::parse_user_name(text),
     }
 }
 
-fn bytes(text: &str) -> Result<f64, String> {
+/// Parses a positive number of bytes per second, such as `10MB` or `10MB/s`.
+fn parse_byte_rate(text: &str) -> Result<f64, String> {
     above_zero(parse_size(text.trim_end_matches("/s"))? as f64)
 }
 
-fn number(text: &str) -> Result<f64, String> {
+/// Parses a positive number, which may end with `%` or `/s`.
+fn parse_positive_number(text: &str) -> Result<f64, String> {
     let parsed = text.trim_end_matches('%').trim_end_matches("/s").parse();
     above_zero(parsed.map_err(|_| "give a number")?)
 }
 
-fn above_zero(value: f64) -> Result<f64, String> {
+/// Returns `value` if it is positive and finite.
+fn above_zero/*>check_positive*/(value: f64) -> Result<f64, String> {
     if value > 0.0 && value.is_finite() {
         Ok(value)
     } else {
-        Err("a limit is above 0; 'corelog quota delete' removes one".to_owned())
+        Err("a limit must be above 0; 'corelog quota delete' removes one".to_owned())
     }
 }
 
@@ -160,7 +173,10 @@ impl Quota {
 }
 
 impl Whom {
-    fn entity(&self) -> QuotaEntity {
+    /// Builds the quota entity that the flags select. A part without a name is the default of its
+    /// type.
+    fn entity/*>to_entity*/(&self) -> QuotaEntity {
+        // In the order of the table of entity types.
         let parts = [
             (self.user.clone(), self.default_user),
             (self.client_id.clone(), self.default_client_id),
@@ -177,7 +193,9 @@ impl Whom {
 }
 
 impl Set {
+    /// Sets the given limits, and prints them.
     async fn run(self) -> Result<(), Failure> {
+        // In the order of the variants with which they are zipped below.
         let values = [
             self.produce,
             self.fetch,
@@ -186,10 +204,10 @@ impl Set {
             self.connections,
         ];
         let limits = Limit::value_variants().iter().zip(values);
-        let set: QuotaValues = limits
+        let new_values: QuotaValues = limits
             .filter_map(|(limit, value)| Some((limit.names().0.to_owned(), value?)))
             .collect();
-        let changes: Vec<_> = set
+        let changes: Vec<_> = new_values
             .iter()
             .map(|(key, value)| (key.as_str(), Some(*value)))
             .collect();
@@ -199,11 +217,12 @@ impl Set {
             .await?
             .alter_quota(&entity, &changes)
             .await?;
-        tell(&self.common, "Set", &entity, &set)
+        tell(&self.common, "Set", &entity, &new_values)
     }
 }
 
 impl Delete {
+    /// Deletes the selected limits, and prints them. Fails if the entity has none of them.
     async fn run(self) -> Result<(), Failure> {
         let entity = self.whom.entity();
         let client = self.common.client().await?;
@@ -224,6 +243,7 @@ impl Delete {
 }
 
 impl List {
+    /// Prints one row per entity that has a quota.
     async fn run(self) -> Result<(), Failure> {
         let quotas = self.common.client().await?.quotas().await?;
         if self.common.is_json() {
@@ -247,15 +267,16 @@ impl List {
                 .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
                 .collect()
         });
-        let head = TYPES
+        let header = TYPES
             .iter()
             .map(|(.., column)| *column)
             .chain(limits.clone().map(|(_, column)| column));
-        print(&table(&head.collect::<Vec<_>>(), &rows.collect::<Vec<_>>()))
+        print(&table(&header.collect::<Vec<_>>(), &rows.collect::<Vec<_>>()))
     }
 }
 
-fn tell(
+/// Prints the limits of `entity` that were set or deleted. `verb` starts each line.
+fn tell/*>print_changes*/(
     common: &Common,
     verb: &str,
     entity: &QuotaEntity,
@@ -264,15 +285,15 @@ fn tell(
     if common.is_json() {
         return print_json(&as_json(entity, values));
     }
-    let whom = named(entity);
+    let entity_name = named(entity);
     let lines = values
         .iter()
-        .map(|(key, value)| format!("{verb} {key}={value} of {whom}\n"));
+        .map(|(key, value)| format!("{verb} {key}={value} of {entity_name}\n"));
     print(&lines.collect::<String>())
 }
 
-/// Such as `user billing with client-id <default>`.
-fn named(entity: &QuotaEntity) -> String {
+/// Formats a quota entity, as in `user billing with client-id <default>`.
+fn named/*>format_entity*/(entity: &QuotaEntity) -> String {
     let parts = entity
         .iter()
         .rev()
@@ -280,8 +301,8 @@ fn named(entity: &QuotaEntity) -> String {
     visible(&parts.collect::<Vec<_>>().join(" with "))
 }
 
-/// The entity has a key for each of its types, with null for the default.
-fn as_json(entity: &QuotaEntity, values: &QuotaValues) -> Value {
+/// Converts a quota to JSON. The entity has a key for each of its types, with null for the default.
+fn as_json/*>quota_to_json*/(entity: &QuotaEntity, values: &QuotaValues) -> Value {
     let parts = TYPES
         .iter()
         .filter_map(|(kind, key, _)| Some((*key, entity.get(*kind)?.clone())));

@@ -2,10 +2,11 @@
 
 use clap::{Arg, Command};
 
-/// Options that most commands have. They are described once.
-const SHARED: [&str; 4] = ["bootstrap", "command_config", "command_property", "format"];
+/// The clap ids of the options that most commands have. The page describes them once.
+const SHARED/*>COMMON_OPTION_IDS*/: [&str; 4] = ["bootstrap", "command_config", "command_property", "format"];
 
-pub(super) fn markdown(mut root: Command) -> String {
+/// Renders the reference page: an index, the common options, and a section per command.
+pub(super) fn markdown/*>render_markdown*/(mut root: Command) -> String {
     root.build();
     let mut commands = Vec::new();
     collect(&root, "corelog", &mut commands);
@@ -16,13 +17,14 @@ pub(super) fn markdown(mut root: Command) -> String {
     );
     for (name, command) in &commands {
         let about = about(command);
-        let first = about
+        let first_sentence = about
             .split_inclusive(". ")
             .next()
             .unwrap_or_default()
             .trim();
-        page += &format!("| [`{name}`](#{}) | {first} |\n", name.replace(' ', "-"));
+        page += &format!("| [`{name}`](#{}) | {first_sentence} |\n", name.replace(' ', "-"));
     }
+    // `consume` has all common options, so their help is taken from there.
     let example = root.find_subcommand("consume").into_iter();
     let shared = example
         .flat_map(Command::get_arguments)
@@ -34,17 +36,19 @@ pub(super) fn markdown(mut root: Command) -> String {
     page
 }
 
-/// The commands that do something themselves, each with its whole name.
-fn collect<'a>(command: &'a Command, name: &str, all: &mut Vec<(String, &'a Command)>) {
+/// Recursively collects the commands that run without a further subcommand, each with its full
+/// name.
+fn collect/*>collect_commands*/<'a>(command: &'a Command, name: &str, commands: &mut Vec<(String, &'a Command)>) {
     if !command.is_subcommand_required_set() {
-        all.push((name.to_owned(), command));
+        commands.push((name.to_owned(), command));
     }
-    for inner in command.get_subcommands().filter(|c| c.get_name() != "help") {
-        collect(inner, &format!("{name} {}", inner.get_name()), all);
+    for subcommand in command.get_subcommands().filter(|c| c.get_name() != "help") {
+        collect(subcommand, &format!("{name} {}", subcommand.get_name()), commands);
     }
 }
 
-fn section(name: &str, command: &Command) -> String {
+/// Renders the description, aliases and options of one command.
+fn section/*>render_section*/(name: &str, command: &Command) -> String {
     let mut text = format!("\n## `{name}`\n\n{}\n", about(command));
     let aliases: Vec<&str> = command.get_visible_aliases().collect();
     if !aliases.is_empty() {
@@ -52,9 +56,9 @@ fn section(name: &str, command: &Command) -> String {
     }
     let is_shown = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help";
     let arguments = command.get_arguments().filter(is_shown);
-    let (shared, own): (Vec<&Arg>, Vec<&Arg>) = arguments.partition(|arg| is_shared(arg));
-    if !own.is_empty() {
-        text += &format!("\n{}", options(own.into_iter()));
+    let (shared, specific): (Vec<&Arg>, Vec<&Arg>) = arguments.partition(|arg| is_shared(arg));
+    if !specific.is_empty() {
+        text += &format!("\n{}", options(specific.into_iter()));
     }
     if !shared.is_empty() {
         let names: Vec<&str> = shared.iter().filter_map(|arg| arg.get_long()).collect();
@@ -63,20 +67,22 @@ fn section(name: &str, command: &Command) -> String {
             names.join("`, `--")
         );
     }
-    if let Some(more) = command.get_after_help() {
-        text += &format!("\n```text\n{more}\n```\n");
+    if let Some(after_help) = command.get_after_help() {
+        text += &format!("\n```text\n{after_help}\n```\n");
     }
     text
 }
 
-/// `bench` has a `--bootstrap` of its own, whose default follows its driver.
-fn is_shared(arg: &Arg) -> bool {
+/// Returns whether `arg` is described under "Common options". `bench` has a `--bootstrap` of its
+/// own, whose default follows its driver.
+fn is_shared/*>is_common_option*/(arg: &Arg) -> bool {
     let id = arg.get_id().as_str();
     let is_plain = arg.get_default_values().is_empty() && arg.get_env().is_none();
     SHARED.contains(&id) && (!is_plain || id == "command_property")
 }
 
-fn options<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
+/// Renders a Markdown table with one row per option.
+fn options/*>render_options*/<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
     let row = |arg: &Arg| {
         format!(
             "| {} | {} | {} |\n",
@@ -89,18 +95,20 @@ fn options<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
     format!("| option | default | meaning |\n|---|---|---|\n{rows}")
 }
 
-fn spellings(arg: &Arg) -> String {
+/// Lists an option's short form, long form and visible aliases.
+fn spellings/*>spellings_cell*/(arg: &Arg) -> String {
     let short = arg.get_short().map(|short| format!("-{short}"));
     let aliases = arg.get_visible_aliases().into_iter().flatten();
     let aliases = aliases.map(|alias| format!("--{alias}"));
-    let all = short.into_iter().chain([arg.to_string()]).chain(aliases);
-    let all: Vec<String> = all
-        .map(|one| format!("`{}`", one.replace('|', "\\|")))
+    let forms = short.into_iter().chain([arg.to_string()]).chain(aliases);
+    let forms: Vec<String> = forms
+        .map(|form| format!("`{}`", form.replace('|', "\\|")))
         .collect();
-    all.join(", ")
+    forms.join(", ")
 }
 
-fn default(arg: &Arg) -> String {
+/// Returns an option's default value, `required`, or nothing.
+fn default/*>default_cell*/(arg: &Arg) -> String {
     match arg.get_default_values() {
         _ if arg.is_required_set() => "required".to_owned(),
         [value] if arg.get_action().takes_values() => format!("`{}`", value.display()),
@@ -108,17 +116,18 @@ fn default(arg: &Arg) -> String {
     }
 }
 
-fn meaning(arg: &Arg) -> String {
+/// Returns an option's help, followed by its possible values and its environment variable.
+fn meaning/*>meaning_cell*/(arg: &Arg) -> String {
     let mut sentences: Vec<String> = arg.get_help().map(sentence).into_iter().collect();
     if arg.get_action().takes_values() {
         let values = arg.get_possible_values();
-        let (told, bare): (Vec<_>, Vec<_>) = values.iter().partition(|v| v.get_help().is_some());
-        let bare: Vec<&str> = bare.iter().map(|value| value.get_name()).collect();
-        sentences.extend((!bare.is_empty()).then(|| format!("One of `{}`.", bare.join("`, `"))));
-        let told = told
+        let (documented, undocumented): (Vec<_>, Vec<_>) = values.iter().partition(|v| v.get_help().is_some());
+        let undocumented: Vec<&str> = undocumented.iter().map(|value| value.get_name()).collect();
+        sentences.extend((!undocumented.is_empty()).then(|| format!("One of `{}`.", undocumented.join("`, `"))));
+        let documented = documented
             .iter()
             .filter_map(|v| Some((v.get_name(), v.get_help()?)));
-        sentences.extend(told.map(|(name, help)| format!("`{name}`: {}", sentence(help))));
+        sentences.extend(documented.map(|(name, help)| format!("`{name}`: {}", sentence(help))));
     }
     sentences.extend(
         arg.get_env()
@@ -127,16 +136,18 @@ fn meaning(arg: &Arg) -> String {
     sentences.join(" ")
 }
 
-fn about(command: &Command) -> String {
+/// Returns a command's short help, escaped for Markdown.
+fn about/*>description*/(command: &Command) -> String {
     command.get_about().map(sentence).unwrap_or_default()
 }
 
-/// clap takes the last full stop off a help text.
-fn sentence(text: impl ToString) -> String {
+/// Escapes a help text, and restores the final full stop that clap removes.
+fn sentence/*>to_sentence*/(text: impl ToString) -> String {
     format!("{}.", cell(text).trim_end_matches('.'))
 }
 
-fn cell(text: impl ToString) -> String {
+/// Escapes text for a cell of a Markdown table.
+fn cell/*>escape_cell*/(text: impl ToString) -> String {
     text.to_string()
         .replace('\n', " ")
         .replace('|', "\\|")

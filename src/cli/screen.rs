@@ -1,4 +1,4 @@
-//! Output that replaces itself, for commands that watch something.
+//! Redraws the terminal in place, for commands that watch something.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -9,13 +9,13 @@ use terminal_size::{Height, Width, terminal_size};
 use super::common::{Failure, print};
 use super::terminal::harmless;
 
-/// Between two looks.
-pub(super) const REDRAW_EVERY: Duration = Duration::from_secs(2);
-/// Brokers that are silent for longer are told to be so.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The pause between two updates of the screen.
+pub(super) const REDRAW_EVERY/*>REDRAW_INTERVAL*/: Duration = Duration::from_secs(2);
+/// How long a watching command waits for the brokers before it reports an error.
+const SILENCE_MAX/*>WATCH_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// For a client that reports a silence soon, and asks again later.
-pub(super) fn impatient() -> Options {
+/// Returns client options that give up soon, for commands that report an error and poll again.
+pub(super) fn impatient/*>short_timeout_options*/() -> Options {
     Options {
         connect_timeout: SILENCE_MAX,
         request_timeout: SILENCE_MAX,
@@ -24,47 +24,53 @@ pub(super) fn impatient() -> Options {
     }
 }
 
-pub(super) fn is_terminal() -> bool {
+pub(super) fn is_terminal/*>is_stdout_terminal*/() -> bool {
     io::stdout().is_terminal()
 }
 
-/// Columns and lines of the terminal.
-pub(super) fn size() -> Option<(usize, usize)> {
+/// Returns the terminal's columns and lines, or `None` if standard output is not a terminal.
+pub(super) fn size/*>screen_size*/() -> Option<(usize, usize)> {
     let (Width(columns), Height(lines)) = terminal_size().filter(|_| is_terminal())?;
     Some((columns.into(), lines.into()))
 }
 
-/// On a terminal, the text replaces all that is there. Elsewhere it follows, and an empty line after it.
+/// Replaces the contents of the terminal with `text`. Without a terminal, prints the text and an
+/// empty line.
 pub(super) fn redraw(text: &str) -> Result<(), Failure> {
     if !is_terminal() {
         return print(&format!("{text}\n"));
     }
-    let text = fitted(&harmless(text), size().unwrap_or((usize::MAX, usize::MAX)));
-    let mut out = io::stdout().lock();
-    // Home; clear the rest of each line; clear the rest of the screen. Clearing first would flicker.
-    write!(out, "\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n"))?;
-    Ok(out.flush()?)
+    let (columns, lines) = size().unwrap_or((usize::MAX, usize::MAX));
+    let text = fitted(&harmless(text), columns, lines);
+    let mut stdout = io::stdout().lock();
+    // Move the cursor home, clear the rest of each line, and clear the rest of the screen. Clearing
+    // first would flicker.
+    write!(stdout, "\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n"))?;
+    Ok(stdout.flush()?)
 }
 
-/// A sentence in lines of at most `columns` characters, unless one word is longer. Later lines are indented.
-pub(super) fn wrapped(sentence: &str, columns: usize) -> String {
+/// Wraps a sentence into lines of at most `columns` characters, unless one word is longer. Later
+/// lines are indented.
+pub(super) fn wrapped/*>wrap_sentence*/(sentence: &str, columns: usize) -> String {
     let mut text = String::new();
-    let mut used = 0;
+    let mut line_width = 0;
     for word in sentence.split(' ') {
         let length = word.chars().count();
-        let gap = match used {
+        let separator = match line_width {
             0 => "",
-            _ if used + 1 + length > columns => "\n  ",
+            _ if line_width + 1 + length > columns => "\n  ",
             _ => " ",
         };
-        used = if gap.len() > 1 { 2 } else { used + gap.len() } + length;
-        text.extend([gap, word]);
+        // After a line break, only the two spaces of the indent precede the word.
+        line_width = if separator.len() > 1 { 2 } else { line_width + separator.len() } + length;
+        text.extend([separator, word]);
     }
     text + "\n"
 }
 
-/// A name of at most `columns` characters, which is 1 or more. Its middle is left out: long names differ at their ends.
-pub(super) fn shortened(name: &str, columns: usize) -> String {
+/// Shortens a name to `columns` characters, which must be 1 or more. `…` replaces its middle,
+/// because long names differ at their ends.
+pub(super) fn shortened/*>shorten_middle*/(name: &str, columns: usize) -> String {
     let mut letters: Vec<char> = name.chars().collect();
     if letters.len() > columns {
         let start = columns / 2;
@@ -75,8 +81,9 @@ pub(super) fn shortened(name: &str, columns: usize) -> String {
     letters.into_iter().collect()
 }
 
-/// The last column and the last line stay free. Otherwise the terminal would wrap or scroll.
-fn fitted(text: &str, (columns, lines): (usize, usize)) -> String {
+/// Cuts text to the size of the terminal, and notes how many lines are left out. The last column
+/// and the last line stay free. Otherwise the terminal would wrap or scroll.
+fn fitted/*>fit_to_screen*/(text: &str, columns: usize, lines: usize) -> String {
     let cut = |line: &str| -> String { line.chars().take(columns.saturating_sub(1)).collect() };
     let mut shown: Vec<String> = text.lines().map(cut).collect();
     if shown.len() >= lines {
@@ -98,7 +105,7 @@ mod tests {
             wrapped("one two three four", 7),
             "one two\n  three\n  four\n"
         );
-        assert_eq!(fitted("abcdef\ng\n", (4, 3)), "abc\ng\n");
-        assert_eq!(fitted("a\nb\nc\n", (80, 3)), "a\nand 2 more lines\n");
+        assert_eq!(fitted("abcdef\ng\n", 4, 3), "abc\ng\n");
+        assert_eq!(fitted("a\nb\nc\n", 80, 3), "a\nand 2 more lines\n");
     }
 }

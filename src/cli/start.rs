@@ -1,4 +1,5 @@
-//! Places in a partition, as rpk writes them: `start`, `end`, `N`, `+N`, `-N`, `@TIME`; and ranges between two.
+//! Parses and resolves offsets in rpk's notation: `start`, `end`, `N`, `+N`, `-N`, `@TIME`, and
+//! ranges between two of them.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,65 +10,76 @@ use corelog_client::{Client, Isolation, OffsetAt, TopicPartition};
 use super::common::Failure;
 use super::moment::{is_number, parse_time, show_time};
 
-pub(crate) const PLACE_HELP: &str = "\
-Places: start or earliest, end or latest, an offset N, +N after the start, -N before the end, or
+/// The help on offsets and times, for the commands that take them.
+pub(crate) const OFFSET_HELP: &str = "\
+Offsets: start or earliest, end or latest, an offset N, +N after the start, -N before the end, or
 @TIME for the first record at or after a time.
 Times: @2026-01-31 and @2026-01-31T12:00:00 (both in UTC), @2026-01-31T12:00:00+01:00, seconds or
 milliseconds since 1970, @now, or a time ago such as @-90m, @-1h30m or @-1w.";
 
-/// As an offset, a number with so many digits may as well be seconds since 1970.
+/// The number of digits from which an end offset could also be seconds since 1970.
 const TIMESTAMP_DIGITS_MIN: usize = 10;
 
+/// An offset as the command line gives it, before it is resolved in a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Place {
+pub(crate) enum Place/*>OffsetArg*/ {
+    /// The log start offset.
     Start,
+    /// The offset after the last readable record.
     End,
+    /// An absolute offset.
     Offset(i64),
+    /// This many offsets after the log start, but at most the end.
     AfterStart(i64),
+    /// This many offsets before the end, but at least the log start.
     BeforeEnd(i64),
+    /// The first record at or after this time, or the end if there is none.
     Time(TimestampMs),
 }
 
-/// `FROM`, `FROM:TO` or `:TO`. The record at `to` is not in the range.
+/// The offsets to consume, given as `FROM`, `FROM:TO` or `:TO`. `to` is exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Range {
+pub(crate) struct Range/*>OffsetRangeArg*/ {
     pub(crate) from: Place,
     pub(crate) to: Option<Place>,
 }
 
-/// A place in one partition.
-pub(crate) struct Located {
+/// A [`Place`] that was resolved in one partition, with the bounds of that partition's log.
+pub(crate) struct Located/*>ResolvedOffset*/ {
     pub(crate) partition: TopicPartition,
-    /// It may lie outside the log if it was given as a number.
+    /// The resolved offset. It may lie outside the log if it was given as an absolute number.
     pub(crate) offset: Offset,
+    /// The log start offset.
     pub(crate) start: Offset,
+    /// The high watermark, or the last stable offset when reading committed records.
     pub(crate) end: Offset,
 }
 
-/// A place, from the command line.
-pub(crate) fn parse_place(text: &str) -> Result<Place, String> {
+/// Parses `start`, `end`, `N`, `+N`, `-N` or `@TIME`.
+pub(crate) fn parse_offset_arg(text: &str) -> Result<Place, String> {
     place(text, now())
 }
 
-/// A range, from the command line.
+/// Parses `FROM`, `FROM:TO` or `:TO`.
 pub(crate) fn parse_range(text: &str) -> Result<Range, String> {
     range(text.trim(), now())
 }
 
-/// An offset as a plain number.
+/// Parses an absolute offset, which has no sign.
 pub(crate) fn parse_offset(text: &str) -> Result<i64, String> {
     let offset = text.parse().ok().filter(|_| is_number(text));
-    offset.ok_or_else(|| "an offset is a whole number from 0 on".to_owned())
+    offset.ok_or_else(|| "an offset must be a whole number of 0 or more".to_owned())
 }
 
-/// Of this machine's clock.
-pub(crate) fn now() -> TimestampMs {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let millis = since.map_or(0, |time| time.as_millis());
+/// Returns the current time of this machine's clock.
+pub(crate) fn now/*>wall_clock_now*/() -> TimestampMs {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    let millis = since_epoch.map_or(0, |time| time.as_millis());
     TimestampMs(i64::try_from(millis).unwrap_or(i64::MAX))
 }
 
-fn place(text: &str, now: TimestampMs) -> Result<Place, String> {
+/// Parses one offset argument. Relative times count back from `now`.
+fn place/*>parse_offset_arg_at*/(text: &str, now: TimestampMs) -> Result<Place, String> {
     let text = text.trim();
     let number = |digits: &str| {
         parse_offset(digits).map_err(|_| match parse_time(text, now) {
@@ -85,48 +97,54 @@ fn place(text: &str, now: TimestampMs) -> Result<Place, String> {
     })
 }
 
-/// A time of day has colons too. So a time takes all the text that it can, and the range is split after it.
-fn range(text: &str, now: TimestampMs) -> Result<Range, String> {
-    let mut wrong = match place(text, now) {
+/// Parses a range of offsets. Relative times count back from `now`.
+///
+/// A time of day has colons too. So a time takes as much text as it can, and the range is split
+/// after it.
+fn range/*>parse_range_at*/(text: &str, now: TimestampMs) -> Result<Range, String> {
+    let mut best_error = match place(text, now) {
         Ok(from) => return Ok(Range { from, to: None }),
-        Err(why) => why,
+        Err(error) => error,
     };
-    for (at, _) in text.rmatch_indices(':') {
-        let first = &text[..at];
-        let second = &text[at + 1..];
+    for (colon, _) in text.rmatch_indices(':') {
+        let first = &text[..colon];
+        let second = &text[colon + 1..];
         let from = match first {
             "" => Ok(Place::Start),
             _ => place(first, now),
         };
-        let to = place(second, now).or_else(|why| match from {
+        let to = place(second, now).or_else(|error| match from {
             // rpk writes one @ for both times.
-            Ok(Place::Time(_)) => parse_time(second, now).map(Place::Time).or(Err(why)),
-            _ => Err(why),
+            Ok(Place::Time(_)) => parse_time(second, now).map(Place::Time).or(Err(error)),
+            _ => Err(error),
         });
         match (from, to) {
             (Ok(from), Ok(to)) => {
                 check_readings(first, second, from)?;
                 return forwards(from, to);
             }
-            (Err(why), _) | (_, Err(why)) if second.starts_with('@') => return Err(why),
-            (Ok(_), Err(why)) if !first.contains(['T', 't', ' ']) => wrong = why,
-            (Err(why), Ok(_)) if !first.contains(['T', 't', ' ']) => wrong = why,
+            (Err(error), _) | (_, Err(error)) if second.starts_with('@') => return Err(error),
+            // Prefer the error of the invalid half, unless this colon may be part of a time of day.
+            (Ok(_), Err(error)) if !first.contains(['T', 't', ' ']) => best_error = error,
+            (Err(error), Ok(_)) if !first.contains(['T', 't', ' ']) => best_error = error,
             _ => {}
         }
     }
-    Err(wrong)
+    Err(best_error)
 }
 
-/// Refuses a number after a time, if it need not be an end offset.
-fn check_readings(first: &str, second: &str, from: Place) -> Result<(), String> {
+/// Rejects `@TIME:N` if `N` could be a time, or a part of one, as well as an end offset. `first`
+/// and `second` are the texts around the colon.
+fn check_readings/*>check_unambiguous*/(first: &str, second: &str, from: Place) -> Result<(), String> {
     let (Place::Time(time), true) = (from, is_number(second)) else {
         return Ok(());
     };
     let as_offset = format!("@{}:{second}", show_time(time));
     let is_bare = is_number(&first[1..]);
     let is_without_seconds = first.matches(':').count() == 1 && !first.ends_with(['Z', 'z']);
-    let (other, spelling) = match second.len() {
+    let (alternative, spelling) = match second.len() {
         TIMESTAMP_DIGITS_MIN.. if is_bare => ("a time", format!("{first}:@{second}")),
+        // `@` and up to two digits could be an hour.
         ..=2 if is_bare && first.len() <= 3 => (
             "the minutes of a time of day",
             format!("@YYYY-MM-DDT{}:{second}", &first[1..]),
@@ -135,11 +153,12 @@ fn check_readings(first: &str, second: &str, from: Place) -> Result<(), String> 
         _ => return Ok(()),
     };
     Err(format!(
-        "{second} can mean {other} or an end offset: write {spelling} or {as_offset}"
+        "{second} can mean {alternative} or an end offset: write {spelling} or {as_offset}"
     ))
 }
 
-fn forwards(from: Place, to: Place) -> Result<Range, String> {
+/// Builds a range. Fails if both bounds are of the same kind, and the end is before the start.
+fn forwards/*>checked_range*/(from: Place, to: Place) -> Result<Range, String> {
     let is_backwards = match (from, to) {
         (Place::Offset(from), Place::Offset(to))
         | (Place::AfterStart(from), Place::AfterStart(to))
@@ -155,32 +174,32 @@ fn forwards(from: Place, to: Place) -> Result<Range, String> {
 }
 
 impl Place {
-    /// This place in each partition. The end is what a reader of this isolation can reach: it never gets past the
-    /// first open transaction if it reads committed records only.
-    pub(crate) async fn find(
+    /// Resolves this offset in each partition. The end depends on `isolation`: a reader of
+    /// committed records never gets past the first open transaction.
+    pub(crate) async fn find/*>resolve*/(
         self,
         client: &Client,
         partitions: &[TopicPartition],
         isolation: Isolation,
     ) -> Result<Vec<Located>, Failure> {
-        let ask = async |at: OffsetAt| {
-            let items = partitions.iter().map(|p| (p.clone(), at)).collect();
-            let mut found = BTreeMap::new();
+        let list_offsets = async |spec: OffsetAt| {
+            let items = partitions.iter().map(|p| (p.clone(), spec)).collect();
+            let mut offsets = BTreeMap::new();
             for (partition, result) in client.list_offsets(items, isolation).await {
-                found.extend(result?.offset.map(|offset| (partition, offset)));
+                offsets.extend(result?.offset.map(|offset| (partition, offset)));
             }
-            Ok::<_, Failure>(found)
+            Ok::<_, Failure>(offsets)
         };
-        let starts = ask(OffsetAt::Earliest).await?;
-        let ends = ask(OffsetAt::Latest).await?;
+        let starts = list_offsets(OffsetAt::Earliest).await?;
+        let ends = list_offsets(OffsetAt::Latest).await?;
         let times = match self {
-            Self::Time(time) => ask(OffsetAt::Time(time)).await?,
+            Self::Time(time) => list_offsets(OffsetAt::Time(time)).await?,
             _ => BTreeMap::new(),
         };
         let locate = |partition: &TopicPartition| {
             let (Some(&start), Some(&end)) = (starts.get(partition), ends.get(partition)) else {
                 return Err(Failure::refused(format!(
-                    "the leader of {partition} doesn't tell its offsets"
+                    "the leader of {partition} did not report its offsets"
                 )));
             };
             let offset = match self {
@@ -203,8 +222,8 @@ impl Place {
 }
 
 impl Located {
-    /// A sentence, if the place is not in the log.
-    pub(crate) fn outside(&self) -> Option<String> {
+    /// Returns a message if the offset lies outside the log.
+    pub(crate) fn outside/*>out_of_range_message*/(&self) -> Option<String> {
         let Self {
             partition,
             offset,
@@ -229,7 +248,7 @@ mod tests {
 
     #[test]
     fn ranges() {
-        let at = |seconds: i64| Time(TimestampMs(NOON + seconds * 1000));
+        let after_noon = |seconds: i64| Time(TimestampMs(NOON + seconds * 1000));
         for (text, from, to) in [
             ("start", Start, None),
             ("Earliest", Start, None),
@@ -239,33 +258,33 @@ mod tests {
             ("-5:-2", BeforeEnd(5), Some(BeforeEnd(2))),
             ("12:30", Offset(12), Some(Offset(30))),
             (":end", Start, Some(End)),
-            ("@1798113600", at(0), None),
-            ("@-1h:end", at(-3600), Some(End)),
-            ("@-1h:-30m", at(-3600), Some(at(-1800))),
-            ("@-1h:30", at(-3600), Some(Offset(30))),
-            ("@2026-12-24T12:00:00", at(0), None),
-            ("@2026-12-24T12:00:30", at(30), None),
-            ("@2026-12-24T13:30:00+01:30", at(0), None),
-            ("@2026-12-24T12:00:30:7", at(30), Some(Offset(7))),
-            ("@2026-12-24T12:00Z:30", at(0), Some(Offset(30))),
-            ("@2026-12-24T12:00:500", at(0), Some(Offset(500))),
-            ("5:@2026-12-24T12:00:30", Offset(5), Some(at(30))),
+            ("@1798113600", after_noon(0), None),
+            ("@-1h:end", after_noon(-3600), Some(End)),
+            ("@-1h:-30m", after_noon(-3600), Some(after_noon(-1800))),
+            ("@-1h:30", after_noon(-3600), Some(Offset(30))),
+            ("@2026-12-24T12:00:00", after_noon(0), None),
+            ("@2026-12-24T12:00:30", after_noon(30), None),
+            ("@2026-12-24T13:30:00+01:30", after_noon(0), None),
+            ("@2026-12-24T12:00:30:7", after_noon(30), Some(Offset(7))),
+            ("@2026-12-24T12:00Z:30", after_noon(0), Some(Offset(30))),
+            ("@2026-12-24T12:00:500", after_noon(0), Some(Offset(500))),
+            ("5:@2026-12-24T12:00:30", Offset(5), Some(after_noon(30))),
             (
                 "@2026-12-24T12:00:@2026-12-24T12:01:05",
-                at(0),
-                Some(at(65)),
+                after_noon(0),
+                Some(after_noon(65)),
             ),
-            ("@2026-12-24:2026-12-25", at(-43_200), Some(at(43_200))),
-            (":@now", Start, Some(at(0))),
+            ("@2026-12-24:2026-12-25", after_noon(-43_200), Some(after_noon(43_200))),
+            (":@now", Start, Some(after_noon(0))),
         ] {
-            let found = range(text, TimestampMs(NOON));
-            assert_eq!(found, Ok(Range { from, to }), "{text}");
+            let parsed = range(text, TimestampMs(NOON));
+            assert_eq!(parsed, Ok(Range { from, to }), "{text}");
         }
     }
 
     #[test]
     fn a_refusal_names_the_part_that_is_wrong() {
-        for (text, says) in [
+        for (text, expected) in [
             ("soon", "give it as start"),
             ("--1", "give it as start"),
             ("++1", "give it as start"),
@@ -281,8 +300,8 @@ mod tests {
             ("@2026-02-31T12:00:00", "no day 2026-02-31"),
             ("@2026-02-01T12:00:@2026-02-31T12:00", "no day 2026-02-31"),
         ] {
-            let refused = range(text, TimestampMs(NOON)).unwrap_err();
-            assert!(refused.contains(says), "{text}: {refused}");
+            let error = range(text, TimestampMs(NOON)).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

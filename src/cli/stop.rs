@@ -1,18 +1,18 @@
-//! What asks a command that runs until it is stopped to end.
+//! Catches the signals that stop a long-running command.
 
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Ctrl-C, what a supervisor sends, and a terminal that closes.
-pub(super) struct Stop {
+/// Receives SIGINT (Ctrl-C), SIGTERM (from a supervisor) and SIGHUP (a terminal that closes).
+pub(super) struct Stop/*>StopSignals*/ {
     interrupt: Signal,
     terminate: Signal,
     hang_up: Signal,
 }
 
 impl Stop {
-    /// From here on these signals end nothing by themselves.
+    /// Installs the handlers. From then on, these signals no longer end the process by themselves.
     pub(super) fn listen() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -21,8 +21,8 @@ impl Stop {
         })
     }
 
-    /// The next of them. Cancel-safe.
-    pub(super) async fn asked(&mut self) -> SignalKind {
+    /// Waits for the next stop signal, and returns its kind. Cancel-safe.
+    pub(super) async fn asked/*>recv*/(&mut self) -> SignalKind {
         tokio::select! {
             _ = self.interrupt.recv() => SignalKind::interrupt(),
             _ = self.terminate.recv() => SignalKind::terminate(),

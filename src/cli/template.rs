@@ -1,13 +1,13 @@
-//! The format language of `produce -f` and `consume -f`: a part of rpk's.
+//! The format language of `produce -f` and `consume -f`, which is a subset of rpk's.
 
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
 use corelog_client::ConsumedRecord;
 
-/// What a `%` stands for.
+/// The part of a record that a `%` placeholder stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Field {
+pub(crate) enum Field/*>RecordField*/ {
     Topic,
     Partition,
     Offset,
@@ -23,47 +23,51 @@ pub(crate) enum Field {
     ProducerEpoch,
 }
 
+/// One element of a template: literal bytes, or a placeholder.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Part {
+enum Part/*>TemplatePart*/ {
     Text(Vec<u8>),
     Field(Field),
 }
 
+/// A parsed format string such as `%k:%v`, by which records are printed or read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Template(Vec<Part>);
+pub(crate) struct Template/*>RecordTemplate*/(Vec<Part>);
 
-pub(crate) const HELP: &str = "\
+/// The help on placeholders and escapes, for `produce` and `consume`.
+pub(crate) const TEMPLATE_HELP: &str = "\
 Format: %t topic, %p partition, %o offset, %k key, %v value, %K and %V their lengths,
 %d timestamp in ms, %h headers as k=v,k=v, %H their number, %e leader epoch, %x producer id,
 %y producer epoch, %% a percent sign; \\n \\t \\r \\0 \\\\ and \\xFF stand for single bytes.";
 
-/// A template, from the command line.
+/// Parses a format string with `%` placeholders and backslash escapes.
 pub(crate) fn parse_template(text: &str) -> Result<Template, String> {
     let mut parts: Vec<Part> = Vec::new();
-    let mut text_so_far = Vec::new();
+    let mut literal = Vec::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match c {
             '%' => match chars.next() {
-                Some('%') => text_so_far.push(b'%'),
+                Some('%') => literal.push(b'%'),
                 letter => {
-                    if !text_so_far.is_empty() {
-                        parts.push(Part::Text(std::mem::take(&mut text_so_far)));
+                    if !literal.is_empty() {
+                        parts.push(Part::Text(std::mem::take(&mut literal)));
                     }
                     parts.push(Part::Field(field(letter)?));
                 }
             },
-            '\\' => text_so_far.push(escape(&mut chars)?),
-            other => text_so_far.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
+            '\\' => literal.push(escape(&mut chars)?),
+            other => literal.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    if !text_so_far.is_empty() {
-        parts.push(Part::Text(text_so_far));
+    if !literal.is_empty() {
+        parts.push(Part::Text(literal));
     }
     Ok(Template(parts))
 }
 
-fn field(letter: Option<char>) -> Result<Field, String> {
+/// Returns the field for the character after a `%`. `None` is the end of the format.
+fn field/*>parse_placeholder*/(letter: Option<char>) -> Result<Field, String> {
     Ok(match letter {
         Some('t') => Field::Topic,
         Some('p') => Field::Partition,
@@ -78,12 +82,13 @@ fn field(letter: Option<char>) -> Result<Field, String> {
         Some('e') => Field::LeaderEpoch,
         Some('x') => Field::ProducerId,
         Some('y') => Field::ProducerEpoch,
-        Some(other) => return Err(format!("%{other} is no field; %% is a percent sign")),
+        Some(other) => return Err(format!("%{other} is not a field; %% is a percent sign")),
         None => return Err("a format cannot end in %; %% is a percent sign".to_owned()),
     })
 }
 
-fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
+/// Consumes the characters after a backslash, and returns the byte that they stand for.
+fn escape/*>parse_escape*/(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
     Ok(match chars.next() {
         Some('n') => b'\n',
         Some('t') => b'\t',
@@ -97,13 +102,14 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
             }
             u8::from_str_radix(&digits, 16).map_err(|_| "\\x needs two hex digits".to_owned())?
         }
-        Some(other) => return Err(format!("\\{other} is no escape; \\\\ is a backslash")),
+        Some(other) => return Err(format!("\\{other} is not an escape; \\\\ is a backslash")),
         None => return Err("a format cannot end in \\; \\\\ is a backslash".to_owned()),
     })
 }
 
 impl Template {
-    pub(crate) fn write(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
+    /// Appends the record to `out`, formatted by this template.
+    pub(crate) fn write/*>render*/(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
         for part in &self.0 {
             match part {
                 Part::Text(text) => out.extend_from_slice(text),
@@ -112,19 +118,19 @@ impl Template {
         }
     }
 
-    /// The fields that a record to produce has, each with the text that ends it; the text that
-    /// begins each record is first.
+    /// Builds a parser for input in this format.
     ///
     /// # Errors
-    /// Fields that a record cannot be read from, or two without text between them.
-    pub(crate) fn reader(&self) -> Result<RecordReader, String> {
-        let mut lead = Vec::new();
+    /// If the template has no field, a field that is only for output, or a field without a
+    /// delimiter after it.
+    pub(crate) fn reader/*>to_reader*/(&self) -> Result<RecordReader, String> {
+        let mut prefix = Vec::new();
         let mut fields: Vec<(Field, Vec<u8>)> = Vec::new();
         for part in &self.0 {
             match part {
                 Part::Text(text) => match fields.last_mut() {
-                    Some((_, end)) => end.clone_from(text),
-                    None => lead.clone_from(text),
+                    Some((_, delimiter)) => delimiter.clone_from(text),
+                    None => prefix.clone_from(text),
                 },
                 Part::Field(field) => {
                     let readable = matches!(
@@ -137,9 +143,9 @@ impl Template {
                             | Field::Headers
                     );
                     if !readable {
-                        return Err("only %t %p %k %v %d %h can be read".to_owned());
+                        return Err("only %t %p %k %v %d %h can be used in an input format".to_owned());
                     }
-                    if fields.last().is_some_and(|(_, end)| end.is_empty()) {
+                    if fields.last().is_some_and(|(_, delimiter)| delimiter.is_empty()) {
                         return Err("put text between two fields, such as %k:%v\\n".to_owned());
                     }
                     fields.push((*field, Vec::new()));
@@ -147,15 +153,16 @@ impl Template {
             }
         }
         match fields.last() {
-            None => Err("a format to read needs a field, such as %v\\n".to_owned()),
-            Some((_, end)) if end.is_empty() => {
-                Err("a format to read ends in text, such as %v\\n".to_owned())
+            None => Err("an input format needs a field, such as %v\\n".to_owned()),
+            Some((_, delimiter)) if delimiter.is_empty() => {
+                Err("an input format must end with a delimiter, such as %v\\n".to_owned())
             }
-            Some(_) => Ok(RecordReader::new(lead, fields)),
+            Some(_) => Ok(RecordReader::new(prefix, fields)),
         }
     }
 }
 
+/// Appends one field of the record to `out`. A null key or value is empty, and its length is -1.
 fn write_field(field: Field, record: &ConsumedRecord, out: &mut Vec<u8>) {
     let bytes = |bytes: &Option<Bytes>| bytes.clone().unwrap_or_default();
     let length = |bytes: &Option<Bytes>| match bytes {
@@ -166,8 +173,8 @@ fn write_field(field: Field, record: &ConsumedRecord, out: &mut Vec<u8>) {
         Field::Key => return out.extend_from_slice(&bytes(&record.key)),
         Field::Value => return out.extend_from_slice(&bytes(&record.value)),
         Field::Headers => {
-            for (at, (key, value)) in record.headers.iter().enumerate() {
-                if at > 0 {
+            for (index, (key, value)) in record.headers.iter().enumerate() {
+                if index > 0 {
                     out.push(b',');
                 }
                 out.extend_from_slice(key);
@@ -190,62 +197,64 @@ fn write_field(field: Field, record: &ConsumedRecord, out: &mut Vec<u8>) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// A record of the input.
+/// The fields of one input record, as a template has split them.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) struct InputRecord {
-    /// On which it begins; the first is 1.
+pub(crate) struct InputRecord/*>TemplateRecord*/ {
+    /// The number of the line on which the record begins, from 1.
     pub(crate) line: u64,
     pub(crate) fields: Vec<(Field, Bytes)>,
 }
 
-/// Reads records that are written as a template says.
-pub(crate) struct RecordReader {
-    lead: Vec<u8>,
-    /// Each with the text that ends it.
+/// Splits input into records and fields, by the delimiters of a template.
+pub(crate) struct RecordReader/*>TemplateReader*/ {
+    /// The literal text before the first field of each record.
+    lead/*>prefix*/: Vec<u8>,
+    /// The fields in order, each with the delimiter that ends it.
     fields: Vec<(Field, Vec<u8>)>,
-    /// On which the present record begins.
-    line: u64,
-    /// Ends of lines that were read.
-    lines: u64,
+    /// The number of the line on which the current record begins.
+    line/*>record_line*/: u64,
+    /// The number of line ends that were consumed.
+    lines/*>lines_read*/: u64,
 }
 
 impl RecordReader {
-    fn new(lead: Vec<u8>, fields: Vec<(Field, Vec<u8>)>) -> Self {
+    fn new(prefix: Vec<u8>, fields: Vec<(Field, Vec<u8>)>) -> Self {
         Self {
-            lead,
+            lead: prefix,
             fields,
             line: 1,
             lines: 0,
         }
     }
 
-    /// On which line the record begins that was read last, or that is wrong.
-    pub(crate) fn line(&self) -> u64 {
+    /// Returns the line on which the last record, or the invalid one, begins.
+    pub(crate) fn line/*>line_number*/(&self) -> u64 {
         self.line
     }
 
-    /// The text that ends a record.
-    fn end(&self) -> &[u8] {
+    /// Returns the text that ends a record.
+    fn end/*>record_delimiter*/(&self) -> &[u8] {
         self.fields.last().map_or(&[], |(_, end)| end)
     }
 
-    /// Whether a record ends with a line, and the format says nothing of `\r` itself.
+    /// Returns whether a record ends with LF, and the format has no CR of its own.
     pub(crate) fn reads_lines(&self) -> bool {
         let mut texts = self.fields.iter().map(|(_, end)| end).chain([&self.lead]);
         self.end().ends_with(b"\n") && texts.all(|text| !text.contains(&b'\r'))
     }
 
-    /// Whether these bytes seem to have a whole record: to read it, nobody has to wait.
-    pub(crate) fn has_next(&self, bytes: &[u8]) -> bool {
+    /// Returns whether the buffered `bytes` appear to hold a complete record, so that reading it
+    /// won't block.
+    pub(crate) fn has_next/*>has_complete_record*/(&self, bytes: &[u8]) -> bool {
         self.end().last().is_some_and(|last| bytes.contains(last))
     }
 
-    /// The next record; None at the end of the input. The last record may lack its end. Where a
-    /// record has several fields, empty ones are passed over.
+    /// Parses the next record, or returns `None` at the end of the input. The last record may lack
+    /// its delimiter. If the template has several fields, blank records are skipped.
     ///
     /// # Errors
-    /// A record that lacks a field, or does not begin as the template does.
-    pub(crate) fn next(&mut self, input: &mut impl BufRead) -> io::Result<Option<InputRecord>> {
+    /// If a record lacks a field, or does not begin with the template's prefix.
+    pub(crate) fn next/*>read_record*/(&mut self, input: &mut impl BufRead) -> io::Result<Option<InputRecord>> {
         loop {
             if input.fill_buf()?.is_empty() {
                 return Ok(None);
@@ -258,84 +267,87 @@ impl RecordReader {
         }
     }
 
-    /// None for an empty record.
-    fn read(&mut self, input: &mut impl BufRead) -> io::Result<Option<Vec<(Field, Bytes)>>> {
+    /// Reads the fields of one record. Returns `None` for a blank record that is skipped.
+    fn read/*>read_fields*/(&mut self, input: &mut impl BufRead) -> io::Result<Option<Vec<(Field, Bytes)>>> {
         for expected in &self.lead {
             let mut byte = [0];
             input.read_exact(&mut byte)?;
             if byte[0] != *expected {
-                return Err(wrong("it does not begin as the format does"));
+                return Err(wrong("it does not begin with the text before the format's first field"));
             }
             self.lines += u64::from(byte[0] == b'\n');
         }
-        let mut found = Vec::with_capacity(self.fields.len());
-        for at in 0..self.fields.len() {
-            let (field, end) = &self.fields[at];
+        let mut values = Vec::with_capacity(self.fields.len());
+        for index in 0..self.fields.len() {
+            let (field, delimiter) = &self.fields[index];
             // A field ends with its record at the latest.
-            let all = self.end();
-            let is_last = at + 1 == self.fields.len() || end.windows(all.len()).any(|w| w == all);
-            let ends = [end.as_slice(), all];
-            let ends = if is_last { &ends[..1] } else { &ends[..] };
-            let is_line = all == b"\n";
-            let (bytes, ended) = read_to(input, ends)?;
-            let breaks = line_ends(&bytes) + ended.map_or(0, |which| line_ends(ends[which]));
-            if ended != Some(0) && at + 1 < self.fields.len() {
+            let record_end = self.end();
+            let is_last = index + 1 == self.fields.len() || delimiter.windows(record_end.len()).any(|w| w == record_end);
+            let delimiters = [delimiter.as_slice(), record_end];
+            let delimiters = if is_last { &delimiters[..1] } else { &delimiters[..] };
+            let is_line = record_end == b"\n";
+            let (bytes, matched) = read_to(input, delimiters)?;
+            let line_count = line_ends(&bytes) + matched.map_or(0, |which| line_ends(delimiters[which]));
+            // The record or the input has ended before this field's own delimiter.
+            if matched != Some(0) && index + 1 < self.fields.len() {
                 let is_blank = bytes.is_empty() || is_line && bytes.trim_ascii().is_empty();
-                if ended.is_some() && at == 0 && is_blank && self.lead.is_empty() {
-                    self.lines += breaks;
+                if matched.is_some() && index == 0 && is_blank && self.lead.is_empty() {
+                    self.lines += line_count;
                     return Ok(None);
                 }
-                let end = String::from_utf8_lossy(end).escape_debug().to_string();
+                let delimiter = String::from_utf8_lossy(delimiter).escape_debug().to_string();
                 return Err(wrong(format!(
-                    "there is no '{end}' behind its field {}",
-                    at + 1
+                    "there is no '{delimiter}' after field {}",
+                    index + 1
                 )));
             }
-            found.push((*field, Bytes::from(bytes)));
-            self.lines += breaks;
+            values.push((*field, Bytes::from(bytes)));
+            self.lines += line_count;
         }
-        Ok(Some(found))
+        Ok(Some(values))
     }
 }
 
-fn line_ends(bytes: &[u8]) -> u64 {
+fn line_ends/*>count_line_ends*/(bytes: &[u8]) -> u64 {
     bytes.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
-fn wrong(what: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what.into())
+fn wrong/*>invalid_input*/(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
-/// What comes before the first of these ends, and which of them it was; None at the end of the input.
-fn read_to(input: &mut impl BufRead, ends: &[&[u8]]) -> io::Result<(Vec<u8>, Option<usize>)> {
+/// Reads through the first of `delimiters` that occurs. Returns the bytes before it, and its index,
+/// which is `None` if the input ended first.
+fn read_to/*>read_to_delimiter*/(input: &mut impl BufRead, delimiters: &[&[u8]]) -> io::Result<(Vec<u8>, Option<usize>)> {
     let mut bytes = Vec::new();
     loop {
-        let has_more = match ends {
-            [end] => input.read_until(end.last().copied().unwrap_or(0), &mut bytes)? > 0,
-            _ => read_until_any(input, ends, &mut bytes)? > 0,
+        let has_more = match delimiters {
+            [delimiter] => input.read_until(delimiter.last().copied().unwrap_or(0), &mut bytes)? > 0,
+            _ => read_until_any(input, delimiters, &mut bytes)? > 0,
         };
         if !has_more {
             return Ok((bytes, None));
         }
-        if let Some(which) = ends.iter().position(|end| bytes.ends_with(end)) {
-            bytes.truncate(bytes.len() - ends[which].len());
-            return Ok((bytes, Some(which)));
+        if let Some(index) = delimiters.iter().position(|delimiter| bytes.ends_with(delimiter)) {
+            bytes.truncate(bytes.len() - delimiters[index].len());
+            return Ok((bytes, Some(index)));
         }
     }
 }
 
-/// As `read_until`, for the last byte of any of these ends.
+/// Appends buffered input to `bytes`, through the first byte with which any delimiter ends. Returns
+/// the number of bytes, which is 0 at the end of the input.
 fn read_until_any(
     input: &mut impl BufRead,
-    ends: &[&[u8]],
+    delimiters: &[&[u8]],
     bytes: &mut Vec<u8>,
 ) -> io::Result<usize> {
     let buffer = input.fill_buf()?;
-    let is_last = |byte: &u8| ends.iter().any(|end| end.last() == Some(byte));
+    let is_last = |byte: &u8| delimiters.iter().any(|delimiter| delimiter.last() == Some(byte));
     let count = buffer
         .iter()
         .position(is_last)
-        .map_or(buffer.len(), |at| at + 1);
+        .map_or(buffer.len(), |position| position + 1);
     bytes.extend_from_slice(&buffer[..count]);
     input.consume(count);
     Ok(count)
@@ -348,16 +360,16 @@ mod tests {
     fn read(format: &str, input: &str) -> io::Result<Vec<Vec<String>>> {
         let mut reader = parse_template(format).unwrap().reader().unwrap();
         let mut input = input.as_bytes();
-        let mut all = Vec::new();
+        let mut records = Vec::new();
         while let Some(record) = reader.next(&mut input)? {
             let text = |(_, b): &(Field, Bytes)| String::from_utf8(b.to_vec()).unwrap();
-            all.push(record.fields.iter().map(text).collect());
+            records.push(record.fields.iter().map(text).collect());
         }
-        Ok(all)
+        Ok(records)
     }
 
     #[test]
-    fn records_are_read_as_the_format_says() {
+    fn records_are_read_as_the_format_says/*>records_are_split_by_the_format*/() {
         assert_eq!(
             read("%v\\n", "a\nb\n\nc").unwrap(),
             [["a"], ["b"], [""], ["c"]]
@@ -391,7 +403,7 @@ mod tests {
             let mut input = input.as_bytes();
             while reader.next(&mut input).is_ok_and(|record| record.is_some()) {}
             assert_eq!(reader.line(), line);
-            assert!(!input.is_empty(), "what follows is not looked at");
+            assert!(!input.is_empty(), "the input after the error is not read");
         };
         check("%k:%v\\n", "wer;was\nanna:brot\n", 1);
         check("%k:%v\\n", "anna:brot\n\nbernd\nc:d\n", 3);
@@ -399,9 +411,9 @@ mod tests {
     }
 
     #[test]
-    fn wrong_formats_say_what_to_do() {
-        for wrong in ["%", "%q", "\\", "\\q", "\\x1"] {
-            assert!(parse_template(wrong).is_err(), "{wrong}");
+    fn wrong_formats_say_what_to_do/*>invalid_formats_are_rejected*/() {
+        for invalid in ["%", "%q", "\\", "\\q", "\\x1"] {
+            assert!(parse_template(invalid).is_err(), "{invalid}");
         }
         for unreadable in ["%k%v\\n", "text", "%o\\n", "%v"] {
             let template = parse_template(unreadable).unwrap();

@@ -1,29 +1,32 @@
-//! Text for a terminal. Names come from clients and brokers, so they may hold escape codes and line ends.
+//! Escapes and lays out text for a terminal. Names come from clients and brokers, so they may
+//! contain escape codes and line ends.
 
 use std::fmt::Write;
 
-/// A name or a message within one line: each character that a terminal would obey is spelt out.
-pub(crate) fn visible(text: &str) -> String {
+/// Escapes every character that a terminal would interpret, including line ends, so that a name or
+/// a message stays on one line.
+pub(crate) fn visible/*>escape_line*/(text: &str) -> String {
     spelt_out(text, |c| c.is_control() || is_layout(c))
 }
 
-/// Whole output, with its own line ends and tabs. JSON stays the same JSON, because it has such characters only in
-/// strings and spells them alike.
-pub(crate) fn harmless(text: &str) -> String {
+/// Escapes the characters that a terminal would interpret, except line feeds and tabs. JSON keeps
+/// its meaning, because it has such characters only in strings and escapes them in the same way.
+pub(crate) fn harmless/*>escape_output*/(text: &str) -> String {
     spelt_out(text, |c| {
         c.is_control() && c != '\n' && c != '\t' || is_layout(c)
     })
 }
 
-/// Columns as wide as their widest cell, two spaces apart. A row is always one line.
-pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
-    let head: Vec<String> = head.iter().map(|cell| visible(cell)).collect();
+/// Formats a table whose columns are as wide as their widest cell, and two spaces apart. Cells are
+/// escaped, so a row is always one line.
+pub fn table/*>format_table*/(header: &[&str], rows: &[Vec<String>]) -> String {
+    let header: Vec<String> = header.iter().map(|cell| visible(cell)).collect();
     let rows = rows
         .iter()
         .map(|row| row.iter().map(|c| visible(c)).collect());
-    let lines: Vec<Vec<String>> = [head].into_iter().chain(rows).collect();
-    let width = |at: usize| {
-        let cells = lines.iter().filter_map(|line| line.get(at));
+    let lines: Vec<Vec<String>> = [header].into_iter().chain(rows).collect();
+    let width = |column: usize| {
+        let cells = lines.iter().filter_map(|line| line.get(column));
         cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
@@ -35,34 +38,35 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     lines.iter().map(line).collect()
 }
 
-/// One line per name and value.
-pub(crate) fn fields(fields: &[(&str, String)]) -> String {
+/// Formats one line per name and value, with the values aligned.
+pub(crate) fn fields/*>format_fields*/(fields: &[(&str, String)]) -> String {
     let line = |(name, value): &(&str, String)| format!("{name:12} {}\n", visible(value));
     fields.iter().map(line).collect()
 }
 
-/// `1 partition`, `2 partitions`.
-pub fn counted(count: usize, one: &str) -> String {
+/// Formats a count with its noun: `1 partition`, `2 partitions`.
+pub fn counted/*>pluralize*/(count: usize, noun: &str) -> String {
     match count {
-        1 => format!("1 {one}"),
-        count => format!("{count} {one}s"),
+        1 => format!("1 {noun}"),
+        count => format!("{count} {noun}s"),
     }
 }
 
-/// Unicode's own line ends, and what turns the direction of the rest of a line.
-fn is_layout(c: char) -> bool {
+/// Returns whether `c` is a Unicode line or paragraph separator, or changes the direction of text.
+fn is_layout/*>is_unicode_layout_control*/(c: char) -> bool {
     matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn spelt_out(text: &str, is_spelt: impl Fn(char) -> bool) -> String {
+/// Replaces each character that `needs_escape` selects with its JSON escape sequence.
+fn spelt_out/*>escape_matching*/(text: &str, needs_escape: impl Fn(char) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
-            _ if !is_spelt(c) => out.push(c),
+            _ if !needs_escape(c) => out.push(c),
             '\n' => out.push_str("\\n"),
             '\r' => out.push_str("\\r"),
             '\t' => out.push_str("\\t"),
-            _ => write!(out, "\\u{:04x}", u32::from(c)).expect("a string takes everything"),
+            _ => write!(out, "\\u{:04x}", u32::from(c)).expect("writing to a String cannot fail"),
         }
     }
     out

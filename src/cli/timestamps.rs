@@ -1,6 +1,7 @@
 //! Warns when a topic won't keep records with the timestamps that the input gives them.
 //!
-//! A copy keeps its timestamps. So the retention of the topic that gets it may delete the copy within minutes.
+//! Copied records keep their timestamps. So the retention of the destination topic may delete them
+//! within minutes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,21 +13,24 @@ use tokio::time::timeout;
 use super::common::say;
 use super::start::now;
 
-/// The records are written without the check if a topic's settings take longer to come.
-const SETTINGS_WAIT: Duration = Duration::from_secs(3);
+/// How long to wait for a topic's settings. After that, its records are written without the check.
+const SETTINGS_WAIT/*>DESCRIBE_CONFIGS_TIMEOUT*/: Duration = Duration::from_secs(3);
 
-/// What a topic does with timestamps.
+/// The way in which a topic treats the timestamps of produced records.
 #[derive(Clone, Copy)]
-enum Policy {
-    /// Nothing is to be said, or it has been said.
-    Quiet,
-    Replaces,
+enum Policy/*>TimestampPolicy*/ {
+    /// There is nothing to warn about, or the warning has been printed.
+    Quiet/*>NoWarning*/,
+    /// The broker replaces the timestamps with the time of the append.
+    Replaces/*>LogAppendTime*/,
+    /// Retention deletes the records that are older than `retention_ms`.
     Expires {
         retention_ms: i64,
     },
 }
 
-/// Asks once per topic, and warns once per topic.
+/// Warns if a topic replaces the input's timestamps, or will soon delete records because of them.
+/// Fetches settings and warns at most once per topic.
 pub(super) struct TimestampCheck {
     client: Client,
     topics: BTreeMap<String, Policy>,
@@ -38,7 +42,8 @@ impl TimestampCheck {
         Self { client, topics }
     }
 
-    /// For a record that was sent to a topic that exists.
+    /// Prints a warning if the topic will replace this timestamp, or expire its record. Call it
+    /// after sending the record, when the topic exists.
     pub(super) async fn check(&mut self, topic: String, timestamp: TimestampMs, line: u64) {
         let policy = match self.topics.get(&topic) {
             Some(policy) => *policy,
@@ -66,10 +71,12 @@ impl TimestampCheck {
         self.topics.insert(topic, Policy::Quiet);
     }
 
-    async fn policy(&self, topic: &str) -> Option<Policy> {
+    /// Derives the policy from the topic's settings. Returns `None` if they are unavailable, or
+    /// give no cause for a warning.
+    async fn policy/*>fetch_policy*/(&self, topic: &str) -> Option<Policy> {
         let resource = ConfigResource::Topic(topic.to_owned());
-        let asked = timeout(SETTINGS_WAIT, self.client.describe_configs(&resource));
-        let settings = asked.await.ok()?.ok()?;
+        let request = timeout(SETTINGS_WAIT, self.client.describe_configs(&resource));
+        let settings = request.await.ok()?.ok()?;
         let value = |name: &str| settings.iter().find(|s| s.name == name)?.value.as_deref();
         if value("message.timestamp.type") == Some("LogAppendTime") {
             return Some(Policy::Replaces);

@@ -1,4 +1,4 @@
-//! `corelog top`.
+//! `corelog top`: a live overview of the cluster.
 
 use std::process::ExitCode;
 
@@ -12,17 +12,21 @@ use super::screen::{self, REDRAW_EVERY, redraw};
 use super::terminal::visible;
 use super::top_text::{Layout, text};
 
-/// Rows of each table, unless the terminal has less room.
-const ROWS: usize = 10;
+/// The default number of rows per table, when the status is printed once.
+const ROWS/*>DEFAULT_ROWS*/: usize = 10;
 
-/// Show what the cluster does and what is wrong with it: hints, nodes, topics, groups and clients. On a terminal it
-/// goes on until you press q or Ctrl-C.
+/// The height that is assumed for a terminal whose size is unknown.
+const FALLBACK_SCREEN_LINES: usize = 4 * ROWS;
+
+/// Show the cluster's activity and problems: hints, nodes, topics, groups and clients. On a
+/// terminal, it refreshes until you press q or Ctrl-C.
 #[derive(Args)]
-pub(super) struct Top {
-    /// Print once and end. That is also done for JSON, and where the output is no terminal.
+pub(super) struct Top/*>TopArgs*/ {
+    /// Print once and exit. This is implied for JSON, and if the output is not a terminal.
     #[arg(long)]
     once: bool,
-    /// Show so many topics, groups, clients and moves; by default 10, or as many as fit.
+    /// The number of topics, groups, clients and moves to show. Default: 10, or as many as fit the
+    /// terminal.
     #[arg(short = 'n', long, value_name = "N")]
     rows: Option<usize>,
     #[command(flatten)]
@@ -34,6 +38,7 @@ impl Top {
         run(self.show())
     }
 
+    /// Prints the status once, or keeps refreshing it on a terminal.
     async fn show(self) -> Result<(), Failure> {
         let client = self.common.client_with(screen::impatient()).await?;
         let status = look(&client).await?;
@@ -48,35 +53,40 @@ impl Top {
         until_quit(self.follow(&client, status)).await
     }
 
-    async fn follow(&self, client: &Client, status: Status) -> Result<(), Failure> {
-        let mut looked = Ok(status);
+    /// Draws `status`, and then fetches and redraws it periodically. A failed fetch is shown in its
+    /// place.
+    async fn follow/*>refresh_loop*/(&self, client: &Client, status: Status) -> Result<(), Failure> {
+        let mut result = Ok(status);
         loop {
-            redraw(&match looked {
+            redraw(&match result {
                 Ok(status) => self.filling_the_screen(&status),
                 Err(Failure { message, .. }) => format!("not known\n  {}\n", visible(&message)),
             })?;
             tokio::time::sleep(REDRAW_EVERY).await;
-            looked = look(client).await;
+            result = look(client).await;
         }
     }
 
-    fn filling_the_screen(&self, status: &Status) -> String {
-        let (columns, lines) = screen::size().unwrap_or((usize::MAX, 4 * ROWS));
+    /// Formats the status with `--rows` rows per table, or as many as fit the terminal.
+    fn filling_the_screen/*>format_for_screen*/(&self, status: &Status) -> String {
+        let (columns, lines) = screen::size().unwrap_or((usize::MAX, FALLBACK_SCREEN_LINES));
+        // `redraw` keeps the last column free.
         let columns = columns.saturating_sub(1);
-        let with = |rows| text(status, Layout { columns, rows });
-        let fits = |rows: &usize| with(*rows).lines().count() < lines;
-        let most = || (1..lines).take_while(fits).last().unwrap_or(1);
-        with(self.rows.unwrap_or_else(most))
+        let render = |rows| text(status, Layout { columns, rows });
+        let fits = |rows: &usize| render(*rows).lines().count() < lines;
+        let rows_max = || (1..lines).take_while(fits).last().unwrap_or(1);
+        render(self.rows.unwrap_or_else(rows_max))
     }
 }
 
-async fn look(client: &Client) -> Result<Status, Failure> {
+/// Fetches the cluster's full status. Fails if the broker does not support that.
+async fn look/*>fetch_status*/(client: &Client) -> Result<Status, Failure> {
     let status = client.status(Detail::Everything).await?;
     status.ok_or_else(|| Failure {
         hint: Some(
             "'corelog cluster health', 'corelog topic list' and 'corelog group list' work with it."
                 .to_owned(),
         ),
-        ..Failure::refused("this broker tells no status: that needs corelog 0.2.0 or later")
+        ..Failure::refused("this broker reports no status: that needs corelog 0.2.0 or later")
     })
 }

@@ -1,4 +1,4 @@
-//! A cluster's status as text.
+//! Formats a cluster's status as the text of `corelog top`.
 
 use corelog_metrics::words::{bytes, count, counted, micros, name, seconds, trend};
 use corelog_metrics::{Client, Finding, Group, Move, Node, Status, Timing, Topic};
@@ -6,18 +6,22 @@ use corelog_metrics::{Client, Finding, Group, Move, Node, Status, Timing, Topic}
 use super::screen::{shortened, wrapped};
 use super::terminal::{table, visible};
 
-/// A name is not shortened to fewer characters.
+/// The minimum width to which a name is shortened.
 const NAME_COLUMNS_MIN: usize = 12;
 
+/// The space that is available for the output of `top`.
 #[derive(Clone, Copy)]
-pub(super) struct Layout {
-    /// Sentences are wrapped here, and names are shortened so that their figures end here.
+pub(super) struct Layout/*>TopLayout*/ {
+    /// The width in characters. Sentences are wrapped, and names are shortened so that their
+    /// metrics fit.
     pub(super) columns: usize,
-    /// Of each table but that of the nodes.
+    /// The maximum number of rows in each table, except that of the nodes.
     pub(super) rows: usize,
 }
 
-pub(super) fn text(status: &Status, layout: Layout) -> String {
+/// Formats the summary, the findings and hints, and the tables of nodes, topics, groups, clients
+/// and moves.
+pub(super) fn text/*>format_status*/(status: &Status, layout: Layout) -> String {
     let wrap = |sentence: String| wrapped(&visible(&sentence), layout.columns);
     let hints = status
         .hints
@@ -52,29 +56,30 @@ pub(super) fn text(status: &Status, layout: Layout) -> String {
     ];
     let moves = ["MOVING", "FROM", "TO", "REASON"];
     let rows = usize::MAX;
-    let whole = Layout { rows, ..layout };
+    let unlimited = Layout { rows, ..layout };
     let sections: [String; 7] = [
         summary(status).into_iter().map(wrap).collect(),
         sentences.map(wrap).collect(),
-        listed(&nodes, &status.nodes, (whole, 0), |one| {
-            node(one, status.now_ms)
+        listed(&nodes, &status.nodes, unlimited, 0, |node_status| {
+            node(node_status, status.now_ms)
         }),
-        listed(&topics, &status.topics, (layout, status.topic_count), topic),
-        listed(&groups, &status.groups, (layout, status.group_count), group),
+        listed(&topics, &status.topics, layout, status.topic_count, topic),
+        listed(&groups, &status.groups, layout, status.group_count, group),
         listed(
             &clients,
             &status.clients,
-            (layout, status.clients.len()),
+            layout, status.clients.len(),
             client,
         ),
-        listed(&moves, &status.moves, (layout, status.move_count), moved),
+        listed(&moves, &status.moves, layout, status.move_count, moved),
     ];
     let sections: Vec<String> = sections.into_iter().filter(|s| !s.is_empty()).collect();
     sections.join("\n")
 }
 
-fn summary(status: &Status) -> Vec<String> {
-    let down = status
+/// Returns the opening lines: health, throughput, and the phases of the slowest produce requests.
+fn summary/*>summary_lines*/(status: &Status) -> Vec<String> {
+    let down_count = status
         .nodes
         .iter()
         .filter(|node| !node.is_reachable)
@@ -87,7 +92,7 @@ fn summary(status: &Status) -> Vec<String> {
         "{}: {}{}; {}{}{}",
         status.verdict(),
         counted(status.nodes.len() as u64, "node"),
-        part(down as u64, "down"),
+        part(down_count as u64, "down"),
         counted(status.partitions.into(), "partition"),
         part(status.offline.into(), "offline"),
         part(status.under_replicated.into(), "under-replicated"),
@@ -110,28 +115,29 @@ fn summary(status: &Status) -> Vec<String> {
             micros(status.produce.p99_us)
         ));
     }
-    for one in &status.slowest_produces {
+    for produce in &status.slowest_produces {
         let [total, queue, hop, flush, replication] = [
-            one.total_us,
-            one.queue_us,
-            one.hop_us,
-            one.flush_us,
-            one.replication_us,
+            produce.total_us,
+            produce.queue_us,
+            produce.hop_us,
+            produce.flush_us,
+            produce.replication_us,
         ]
         .map(micros);
-        let node = one.node;
+        let node = produce.node;
         lines.push(format!("slowest {total} on node {node}: queue {queue}, hop {hop}, flush {flush}, replication {replication}"));
     }
     if !status.is_upgrade_finalized && status.nodes.len() > 1 {
         let node = status.answered_by;
         lines.push(format!(
-            "these are the figures of node {node} only, until the upgrade is finalized"
+            "these are the metrics of node {node} only, until the upgrade is finalized"
         ));
     }
     lines
 }
 
-fn finding(finding: &Finding) -> String {
+/// Formats a problem or a warning as one line, with its node, partition and suggested command.
+fn finding/*>format_finding*/(finding: &Finding) -> String {
     let mut line = if finding.is_problem {
         "problem: "
     } else {
@@ -142,7 +148,7 @@ fn finding(finding: &Finding) -> String {
     if let Some((topic, index)) = &finding.partition {
         line += &match finding.partition_count {
             ..=1 => format!("{topic}-{index}: "),
-            all => format!("{topic}-{index} and {} more: ", all - 1),
+            total => format!("{topic}-{index} and {} more: ", total - 1),
         };
     }
     line += &finding.message;
@@ -155,35 +161,38 @@ fn finding(finding: &Finding) -> String {
     line
 }
 
-/// The first items, and how many of `all` are left out. Empty without items.
-fn listed<T>(
-    head: &[&str],
+/// Formats a table of the first items, and notes how many of `total` are left out. Empty without
+/// items.
+fn listed/*>format_top_rows*/<T>(
+    header: &[&str],
     items: &[T],
-    (layout, all): (Layout, usize),
+    layout: Layout,
+    total: usize,
     row: impl Fn(&T) -> Vec<String>,
 ) -> String {
     let mut rows: Vec<Vec<String>> = items.iter().take(layout.rows).map(row).collect();
-    shorten_names(head, &mut rows, layout.columns);
-    match (rows.len(), all.saturating_sub(rows.len())) {
+    shorten_names(header, &mut rows, layout.columns);
+    match (rows.len(), total.saturating_sub(rows.len())) {
         (0, _) => String::new(),
-        (_, 0) => table(head, &rows),
-        (_, more) => format!("{}and {} more\n", table(head, &rows), count(more as u64)),
+        (_, 0) => table(header, &rows),
+        (_, more) => format!("{}and {} more\n", table(header, &rows), count(more as u64)),
     }
 }
 
-/// The first column gets the room that the figures leave. A principal comes after them, and may be cut off.
-fn shorten_names(head: &[&str], rows: &mut [Vec<String>], columns: usize) {
-    let width = |head: &[&str]| {
-        let text = table(head, rows);
+/// Shortens the first column to the width that the metrics leave free. A principal comes after
+/// them, and may be cut off.
+fn shorten_names(header: &[&str], rows: &mut [Vec<String>], columns: usize) {
+    let width = |header: &[&str]| {
+        let text = table(header, rows);
         text.lines()
             .map(|line| line.chars().count())
             .max()
             .unwrap_or(0)
     };
-    let figures = width(head.strip_suffix(&["PRINCIPAL"]).unwrap_or(head)) - width(&head[..1]);
-    let room = columns.saturating_sub(figures).max(NAME_COLUMNS_MIN);
+    let metrics_width = width(header.strip_suffix(&["PRINCIPAL"]).unwrap_or(header)) - width(&header[..1]);
+    let name_width = columns.saturating_sub(metrics_width).max(NAME_COLUMNS_MIN);
     for row in rows {
-        row[0] = shortened(&visible(&row[0]), room);
+        row[0] = shortened(&visible(&row[0]), name_width);
     }
 }
 
@@ -191,11 +200,13 @@ fn or_dash(cell: Option<String>) -> String {
     cell.unwrap_or_else(|| "-".to_owned())
 }
 
-fn node(node: &Node, now_ms: i64) -> Vec<String> {
-    let since = node
+/// Returns the table cells of a node. Without metrics, these are only its id, state and leader
+/// count.
+fn node/*>node_row*/(node: &Node, now_ms: i64) -> Vec<String> {
+    let elapsed_ms = node
         .since_ms
-        .and_then(|since| u64::try_from(now_ms - since).ok());
-    let state = match (node.is_reachable, since) {
+        .and_then(|since_ms| u64::try_from(now_ms - since_ms).ok());
+    let state = match (node.is_reachable, elapsed_ms) {
         (false, Some(ms)) => format!("down for {}", seconds(ms / 1_000)),
         (false, None) => "down".to_owned(),
         (true, _) if node.figures.is_none() => "no figures".to_owned(),
@@ -203,11 +214,11 @@ fn node(node: &Node, now_ms: i64) -> Vec<String> {
         (true, _) => "up".to_owned(),
     };
     let mut row = vec![node.id.to_string(), state, node.leads.to_string()];
-    let Some(figures) = &node.figures else {
+    let Some(metrics) = &node.figures else {
         return row;
     };
     let time = |timing: Timing, us| or_dash((timing.count > 0).then(|| micros(us)));
-    let busiest = figures.cores.iter().max_by_key(|core| core.busy_percent);
+    let busiest = metrics.cores.iter().max_by_key(|core| core.busy_percent);
     let busiest = busiest.map(|core| {
         let cause = core.busiest.as_ref().map(|cause| match cause.partition {
             Some(index) => format!(" {}-{index}", cause.topic),
@@ -216,18 +227,19 @@ fn node(node: &Node, now_ms: i64) -> Vec<String> {
         format!("{} %{}", core.busy_percent, cause.unwrap_or_default())
     });
     row.extend([
-        bytes(figures.in_bytes_per_second),
-        bytes(figures.out_bytes_per_second),
-        time(figures.produce, figures.produce.p99_us),
-        time(figures.flush, figures.flush.p50_us),
-        format!("{} %", figures.disk.used_percent()),
-        or_dash(figures.disk.full_in_seconds.map(seconds)),
+        bytes(metrics.in_bytes_per_second),
+        bytes(metrics.out_bytes_per_second),
+        time(metrics.produce, metrics.produce.p99_us),
+        time(metrics.flush, metrics.flush.p50_us),
+        format!("{} %", metrics.disk.used_percent()),
+        or_dash(metrics.disk.full_in_seconds.map(seconds)),
         or_dash(busiest),
     ]);
     row
 }
 
-fn topic(topic: &Topic) -> Vec<String> {
+/// Returns the table cells of a topic: its partitions, throughput and size.
+fn topic/*>topic_row*/(topic: &Topic) -> Vec<String> {
     vec![
         topic.name.clone(),
         topic.partitions.to_string(),
@@ -237,7 +249,8 @@ fn topic(topic: &Topic) -> Vec<String> {
     ]
 }
 
-fn group(group: &Group) -> Vec<String> {
+/// Returns the table cells of a consumer group: its members, lag and trend.
+fn group/*>group_row*/(group: &Group) -> Vec<String> {
     vec![
         name(&group.id),
         or_dash(group.members.map(|members| members.to_string())),
@@ -247,7 +260,8 @@ fn group(group: &Group) -> Vec<String> {
     ]
 }
 
-fn client(client: &Client) -> Vec<String> {
+/// Returns the table cells of a client: its rates, share of a core and principal.
+fn client/*>client_row*/(client: &Client) -> Vec<String> {
     vec![
         name(&client.id),
         client.address.clone(),
@@ -260,17 +274,18 @@ fn client(client: &Client) -> Vec<String> {
     ]
 }
 
-fn moved(one: &Move) -> Vec<String> {
+/// Returns the table cells of a reassignment.
+fn moved/*>move_row*/(reassignment: &Move) -> Vec<String> {
     let list = |nodes: &[i32]| {
         let nodes: Vec<String> = nodes.iter().map(i32::to_string).collect();
         nodes.join(",")
     };
-    let partition = format!("{}-{}", one.topic, one.partition);
+    let partition = format!("{}-{}", reassignment.topic, reassignment.partition);
     vec![
         partition,
-        list(&one.from),
-        list(&one.to),
-        one.reason.clone(),
+        list(&reassignment.from),
+        list(&reassignment.to),
+        reassignment.reason.clone(),
     ]
 }
 

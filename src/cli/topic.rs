@@ -1,4 +1,4 @@
-//! `corelog topic`.
+//! `corelog topic`: dispatches its subcommands, and creates, alters and deletes topics.
 
 use std::process::ExitCode;
 
@@ -21,13 +21,14 @@ use super::topic_trim::Trim;
 
 /// Create, list, describe, change, trim and delete topics.
 #[derive(Args)]
-pub(crate) struct Topic {
+pub(crate) struct Topic/*>TopicArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog topic`.
 #[derive(Subcommand)]
-enum Command {
+enum Command/*>TopicCommand*/ {
     /// Create topics.
     Create(Create),
     /// List topics, with the size of all their replicas and the bytes per second that clients write and read.
@@ -49,8 +50,9 @@ enum Command {
     Delete(Delete),
 }
 
+/// The arguments of `corelog topic create`.
 #[derive(Args)]
-struct Create {
+struct Create/*>CreateTopicsArgs*/ {
     #[command(flatten)]
     topics: Topics,
     /// Number of partitions; the broker's default if not given.
@@ -60,7 +62,7 @@ struct Create {
     #[arg(short, long, visible_alias = "replication-factor", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
     /// A setting, such as retention.ms=7d; may be repeated.
-    #[arg(short = 'c', long = "topic-config", alias = "config", value_name = "KEY=VALUE", value_parser = setting)]
+    #[arg(short = 'c', long = "topic-config", alias = "config", value_name = "KEY=VALUE", value_parser = parse_setting)]
     configs: Vec<Setting>,
     /// Only check that the topics could be created.
     #[arg(short, long, alias = "dry-run")]
@@ -72,61 +74,65 @@ struct Create {
     common: Common,
 }
 
+/// The arguments of `corelog topic list`.
 #[derive(Args)]
-struct List {
-    /// Only these; all if none is named.
+struct List/*>ListTopicsArgs*/ {
+    /// Only these topics. Default: all.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Internal topics too.
+    /// Include internal topics.
     #[arg(short, long)]
     internal: bool,
     #[command(flatten)]
     common: Common,
 }
 
+/// The arguments of `corelog topic describe`.
 #[derive(Args)]
-struct Describe {
+struct Describe/*>DescribeTopicsArgs*/ {
     #[command(flatten)]
     topics: Topics,
     #[command(flatten)]
     common: Common,
 }
 
+/// The arguments of `corelog topic alter`.
 #[derive(Args)]
-struct Alter {
+struct Alter/*>AlterTopicsArgs*/ {
     #[command(flatten)]
     topics: Topics,
     /// Give a setting a value; may be repeated.
-    #[arg(short, long, visible_short_alias = 'c', aliases = ["config", "add-config"], value_name = "KEY=VALUE", value_parser = setting)]
+    #[arg(short, long, visible_short_alias = 'c', aliases = ["config", "add-config"], value_name = "KEY=VALUE", value_parser = parse_setting)]
     set: Vec<Setting>,
-    /// Put a setting back to its default; may be repeated.
+    /// Reset a setting to its default; may be repeated.
     #[arg(short, long, alias = "delete-config", value_name = "KEY")]
     delete: Vec<String>,
-    /// Add to a setting that is a list.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    /// Add a value to a setting that is a list.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     append: Vec<Setting>,
-    /// Take from a setting that is a list.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    /// Remove a value from a setting that is a list.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     subtract: Vec<Setting>,
-    /// Give each partition this many replicas. New replicas catch up in the background: 'corelog cluster moves'
-    /// shows how far they are.
+    /// Change the replication factor. New replicas catch up in the background: 'corelog cluster
+    /// moves' shows the progress.
     #[arg(short, long, visible_alias = "replication-factor", alias = "replication", value_parser = clap::value_parser!(u16).range(1..))]
     replicas: Option<u16>,
     /// Only check that the change could be made.
     #[arg(long, alias = "dry-run", conflicts_with = "replicas")]
     dry: bool,
-    /// Change cleanup.policy of an internal topic too.
+    /// Allow changing cleanup.policy of an internal topic.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     common: Common,
 }
 
+/// The arguments of `corelog topic add-partitions`.
 #[derive(Args)]
-struct AddPartitions {
+struct AddPartitions/*>AddPartitionsArgs*/ {
     #[command(flatten)]
     topics: Topics,
-    /// How many to add.
+    /// The number of partitions to add.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     num: i32,
     /// Only check that the partitions could be added.
@@ -136,8 +142,9 @@ struct AddPartitions {
     common: Common,
 }
 
+/// The arguments of `corelog topic delete`.
 #[derive(Args)]
-struct Delete {
+struct Delete/*>DeleteTopicsArgs*/ {
     #[command(flatten)]
     topics: Topics,
     /// Only show which topics would be deleted.
@@ -150,17 +157,19 @@ struct Delete {
     common: Common,
 }
 
-/// KEY=VALUE. A time or a size may have a unit, also where the cluster would only take a number.
+/// A topic setting, given as `KEY=VALUE`. A duration or a size may have a unit, even if the cluster
+/// only accepts a number.
 #[derive(Clone)]
-struct Setting {
+struct Setting/*>TopicSettingArg*/ {
     key: String,
-    /// As the cluster gets it.
+    /// The value to send to the cluster, with any unit converted.
     value: String,
-    /// How a value with a unit was read, as a sentence.
-    understood: Option<String>,
+    /// A sentence that shows how a value with a unit was converted.
+    understood/*>conversion_note*/: Option<String>,
 }
 
-fn setting(text: &str) -> Result<Setting, String> {
+/// Parses `KEY=VALUE`, and converts a duration or size with a unit into the setting's plain number.
+fn parse_setting(text: &str) -> Result<Setting, String> {
     let (key, value) = text.split_once('=').ok_or("give it as KEY=VALUE")?;
     let key = key.trim();
     let unit = Unit::of_setting(key);
@@ -175,35 +184,39 @@ fn setting(text: &str) -> Result<Setting, String> {
     })
 }
 
-/// Says how each time and size was read. That goes to standard error, because programs read the output.
-fn say_understood(settings: &[Setting]) {
+/// Prints how each duration and size was converted. It uses standard error, because programs read
+/// the output.
+fn say_understood/*>print_conversion_notes*/(settings: &[Setting]) {
     let lines = settings.iter().filter_map(|s| s.understood.as_deref());
     lines.for_each(say);
 }
 
-fn pairs(settings: &[Setting]) -> impl Iterator<Item = (String, String)> {
+fn pairs/*>key_value_pairs*/(settings: &[Setting]) -> impl Iterator<Item = (String, String)> {
     settings.iter().map(|s| (s.key.clone(), s.value.clone()))
 }
 
 impl Topic {
+    /// Runs the selected `topic` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         run(async {
             match self.command {
-                Command::Create(c) => c.run().await,
-                Command::List(c) => c.run().await,
-                Command::Describe(c) => c.run().await,
-                Command::Alter(c) => c.run().await,
-                Command::AddPartitions(c) => c.run().await,
-                Command::Trim(c) => c.run().await,
-                Command::Delete(c) => c.run().await,
+                Command::Create(args) => args.run().await,
+                Command::List(args) => args.run().await,
+                Command::Describe(args) => args.run().await,
+                Command::Alter(args) => args.run().await,
+                Command::AddPartitions(args) => args.run().await,
+                Command::Trim(args) => args.run().await,
+                Command::Delete(args) => args.run().await,
             }
         })
     }
 }
 
-/// What was done to a topic: a line for people, and the details for programs.
-struct Done {
+/// The report of a successful operation on a topic, in both output formats.
+struct Done/*>TopicChangeReport*/ {
+    /// The line for the text output.
     line: String,
+    /// The details for the JSON output.
     result: serde_json::Value,
 }
 
@@ -214,11 +227,12 @@ impl Done {
     }
 }
 
-/// One outcome per topic. `what` goes before the name of a topic that has failed.
-fn report(
+/// Prints the outcome for each topic, and fails if any has failed. `action` goes before the name of
+/// a failed topic.
+fn report/*>print_results*/(
     common: &Common,
     results: Vec<(String, Result<Done, Error>)>,
-    what: &str,
+    action: &str,
 ) -> Result<(), Failure> {
     let mut lines = Vec::new();
     let mut values = Vec::new();
@@ -240,29 +254,31 @@ fn report(
     } else {
         print(&lines.concat())?
     }
-    outcomes(lines.len(), &failed, what)
+    outcomes(lines.len(), &failed, action)
 }
 
-/// Refuses if one of these topics is internal. `harm` says what the command would do to it.
-async fn spare_internal(client: &Client, names: &[String], harm: &str) -> Result<(), Failure> {
+/// Fails if one of these topics is internal. `consequence` describes what the command would do to
+/// it.
+async fn spare_internal/*>check_not_internal*/(client: &Client, names: &[String], consequence: &str) -> Result<(), Failure> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let found = client.metadata(TopicFilter::Named(&names)).await?.topics;
+    let topics = client.metadata(TopicFilter::Named(&names)).await?.topics;
     let is_internal = |topic: &TopicMetadata| topic.internal && topic.error.is_none();
-    match found.iter().find(|(_, topic)| is_internal(topic)) {
+    match topics.iter().find(|(_, topic)| is_internal(topic)) {
         None => Ok(()),
         Some((name, _)) => Err(Failure {
-            hint: Some("Nothing was changed. Add --force if you mean it.".to_owned()),
+            hint: Some("Nothing was changed. Add --force to do it anyway.".to_owned()),
             ..Failure::refused(format!(
-                "{name} is an internal topic: {harm} the state of groups or transactions"
+                "{name} is an internal topic: {consequence} the state of groups or transactions"
             ))
         }),
     }
 }
 
-/// The line about a topic that was there before. It may differ from what was asked for.
-async fn existing(client: &Client, name: &str) -> Done {
-    let found = topics_named(client, &[name.to_owned()]).await;
-    let topic = found.ok().and_then(|found| found.into_values().next());
+/// Builds the report for a topic that already exists. It shows the partition count and replication
+/// factor, which may differ from the requested ones.
+async fn existing/*>describe_existing*/(client: &Client, name: &str) -> Done {
+    let topics = topics_named(client, &[name.to_owned()]).await;
+    let topic = topics.ok().and_then(|topics| topics.into_values().next());
     let shape = topic.map_or_else(String::new, |topic| {
         let partitions = counted(topic.partitions.len(), "partition");
         format!(
@@ -277,6 +293,7 @@ async fn existing(client: &Client, name: &str) -> Done {
 }
 
 impl Create {
+    /// Creates the topics, or with `--dry` validates them, and prints the outcomes.
     async fn run(self) -> Result<(), Failure> {
         say_understood(&self.configs);
         let client = self.common.client().await?;
@@ -318,16 +335,18 @@ impl Create {
     }
 }
 
-/// Apache Kafka goes on with one of two replicas, so its users expect that, and get no warning there.
+/// Warns that a partition with two replicas needs both, if the cluster is corelog. Apache Kafka
+/// continues with one of two replicas, so its users expect that.
 async fn warn_of_two_replicas(client: &Client, topic: &str) {
     if is_corelog(client).await {
         say(&format!(
-            "warning: a partition with two replicas needs both for a quorum, so topic {topic} is offline in part while \
+            "warning: a partition with two replicas needs both for a quorum, so topic {topic} is partly offline while \
              one of its nodes is stopped. Three replicas tolerate that: 'corelog topic alter {topic} --replicas 3'"
         ));
     }
 }
 
+/// Returns whether the cluster reports the feature `corelog.version`. False after any error.
 async fn is_corelog(client: &Client) -> bool {
     let metadata = client.metadata(TopicFilter::None).await;
     let Some(node) = metadata.ok().and_then(|metadata| metadata.controller) else {
@@ -337,17 +356,18 @@ async fn is_corelog(client: &Client) -> bool {
 }
 
 impl List {
+    /// Prints the topics. Internal ones appear only with `--internal`, or if they are named.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
-        let all = self.topics.is_empty();
-        let found = if all {
+        let lists_all = self.topics.is_empty();
+        let topics = if lists_all {
             client.metadata(TopicFilter::All).await?.topics
         } else {
             topics_named(&client, &self.topics).await?
         };
-        let shown = found
+        let shown = topics
             .iter()
-            .filter(|(_, topic)| self.internal || !topic.internal || !all);
+            .filter(|(_, topic)| self.internal || !topic.internal || !lists_all);
         list(&client, &self.common, &shown.collect::<Vec<_>>()).await
     }
 }
@@ -360,16 +380,17 @@ impl Describe {
 }
 
 impl Alter {
+    /// Changes the settings and then the replication factor of each topic, and prints the outcomes.
     async fn run(self) -> Result<(), Failure> {
         say_understood(&self.set);
         let names = self.topics.names();
-        let all = |settings: &[Setting], make: fn(String, String) -> ConfigChange| {
+        let to_changes = |settings: &[Setting], make: fn(String, String) -> ConfigChange| {
             pairs(settings).map(|(k, v)| make(k, v)).collect::<Vec<_>>()
         };
-        let mut changes = all(&self.set, ConfigChange::Set);
+        let mut changes = to_changes(&self.set, ConfigChange::Set);
         changes.extend(self.delete.iter().cloned().map(ConfigChange::Delete));
-        changes.extend(all(&self.append, ConfigChange::Append));
-        changes.extend(all(&self.subtract, ConfigChange::Subtract));
+        changes.extend(to_changes(&self.append, ConfigChange::Append));
+        changes.extend(to_changes(&self.subtract, ConfigChange::Subtract));
         if changes.is_empty() && self.replicas.is_none() {
             return Err(Failure::usage(
                 "nothing to change: give --set KEY=VALUE, --delete KEY or --replicas N",
@@ -404,25 +425,26 @@ impl Alter {
         report(&self.common, results, "alter topic")
     }
 
-    /// Brokers accept the deletion of any key, as Kafka does. So a misspelt one would pass for a change.
-    async fn check_deleted(&self, client: &Client, names: &[String]) -> Result<(), Failure> {
+    /// Fails if `--delete` names an unknown setting. Brokers accept the deletion of any key, as
+    /// Kafka does, so a misspelt one would look like a success.
+    async fn check_deleted/*>check_deleted_keys*/(&self, client: &Client, names: &[String]) -> Result<(), Failure> {
         if self.delete.is_empty() {
             return Ok(());
         }
-        let mut known = Vec::new();
+        let mut known_keys = Vec::new();
         for name in names {
-            // The change itself tells what is wrong with a topic.
+            // Ignore errors here: the change itself reports what is wrong with a topic.
             let configs = client
                 .describe_configs(&ConfigResource::Topic(name.clone()))
                 .await;
-            known.extend(configs.into_iter().flatten().map(|config| config.name));
+            known_keys.extend(configs.into_iter().flatten().map(|config| config.name));
         }
-        let is_unknown = |key: &&String| !known.is_empty() && !known.contains(key);
+        let is_unknown = |key: &&String| !known_keys.is_empty() && !known_keys.contains(key);
         let Some(key) = self.delete.iter().find(is_unknown) else {
             return Ok(());
         };
-        let hint = match nearest(key, known.iter().map(String::as_str)) {
-            Some(near) => format!("did you mean {near}?"),
+        let hint = match nearest(key, known_keys.iter().map(String::as_str)) {
+            Some(similar) => format!("did you mean {similar}?"),
             None => "'corelog topic describe NAME' lists them".to_owned(),
         };
         Err(Failure::usage(format!(
@@ -432,6 +454,7 @@ impl Alter {
 }
 
 impl AddPartitions {
+    /// Adds `--num` partitions to each topic, and prints the outcomes.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let topics = topics_named(&client, &self.topics.names()).await?;
@@ -442,10 +465,10 @@ impl AddPartitions {
         };
         let mut results = Vec::new();
         for (name, topic) in &topics {
-            let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-            let count = now.saturating_add(self.num);
-            let grown = client.create_partitions(name, count, self.dry).await;
-            let done = grown.map(|()| Done::new(verb, name, json!({"partitions": count})));
+            let current_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+            let new_count = current_count.saturating_add(self.num);
+            let result = client.create_partitions(name, new_count, self.dry).await;
+            let done = result.map(|()| Done::new(verb, name, json!({"partitions": new_count})));
             results.push((name.clone(), done));
         }
         report(&self.common, results, "add partitions to topic")
@@ -453,6 +476,7 @@ impl AddPartitions {
 }
 
 impl Delete {
+    /// Deletes the topics, or with `--dry` checks that they exist, and prints the outcomes.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let names = self.topics.names();
@@ -463,8 +487,8 @@ impl Delete {
         let mut outcomes = Vec::new();
         if self.dry {
             for name in names {
-                let found = topics_named(&client, std::slice::from_ref(&name)).await;
-                outcomes.push((name, found.map(drop)));
+                let lookup = topics_named(&client, std::slice::from_ref(&name)).await;
+                outcomes.push((name, lookup.map(drop)));
             }
         } else {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();

@@ -1,4 +1,4 @@
-//! `corelog topic describe`.
+//! `corelog topic describe`: shows the partitions, offsets and settings of topics.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,19 @@ use serde_json::json;
 
 use super::common::{Common, Failure, outcomes, print, print_json, table, topics_named};
 
-type Offsets = BTreeMap<PartitionIndex, Offset>;
+/// One offset per partition of a topic.
+type Offsets/*>PartitionOffsets*/ = BTreeMap<PartitionIndex, Offset>;
 
-/// A topic as it is now.
-struct Details {
+/// The metadata, offsets and settings of one topic.
+struct Details/*>TopicDetails*/ {
     topic: TopicMetadata,
-    starts: Offsets,
-    ends: Offsets,
+    starts/*>log_starts*/: Offsets,
+    ends/*>high_watermarks*/: Offsets,
     configs: Vec<ConfigEntry>,
 }
 
-/// Prints each topic. One that cannot be described hides no other.
-pub(super) async fn describe(
+/// Prints the details of each topic. If one fails, the others are still printed.
+pub(super) async fn describe/*>describe_topics*/(
     client: &Client,
     common: &Common,
     names: &[String],
@@ -31,8 +32,8 @@ pub(super) async fn describe(
     let mut failed = Vec::new();
     for name in names {
         match look(client, name).await {
-            Ok(found) if common.is_json() => values.push(value(name, &found)),
-            Ok(found) => texts.push(text(name, &found)),
+            Ok(details) if common.is_json() => values.push(value(name, &details)),
+            Ok(details) => texts.push(text(name, &details)),
             Err(error) => failed.push((name.clone(), error)),
         }
     }
@@ -44,9 +45,10 @@ pub(super) async fn describe(
     outcomes(values.len() + texts.len(), &failed, "describe topic")
 }
 
-async fn look(client: &Client, name: &str) -> Result<Details, Error> {
-    let found = topics_named(client, &[name.to_owned()]).await?;
-    let topic = found.into_values().next().unwrap_or_default();
+/// Fetches a topic's metadata, offsets and settings.
+async fn look/*>fetch_details*/(client: &Client, name: &str) -> Result<Details, Error> {
+    let topics = topics_named(client, &[name.to_owned()]).await?;
+    let topic = topics.into_values().next().unwrap_or_default();
     let resource = ConfigResource::Topic(name.to_owned());
     Ok(Details {
         starts: offsets(client, name, &topic, OffsetAt::Earliest).await?,
@@ -56,59 +58,60 @@ async fn look(client: &Client, name: &str) -> Result<Details, Error> {
     })
 }
 
-/// The first or the next offset of each partition.
-async fn offsets(
+/// Looks up the offset that `spec` selects in each partition that has a leader.
+async fn offsets/*>fetch_offsets*/(
     client: &Client,
     name: &str,
     topic: &TopicMetadata,
-    at: OffsetAt,
+    spec: OffsetAt,
 ) -> Result<Offsets, Error> {
-    // An offline partition has nobody to ask.
-    let led = topic.partitions.iter().filter(|(_, p)| p.leader.is_some());
-    let items = led.map(|(index, _)| (TopicPartition::new(name, *index), at));
-    let asked = client.list_offsets(items.collect(), Isolation::Uncommitted);
-    let mut found = BTreeMap::new();
-    for (partition, result) in asked.await {
+    let online = topic.partitions.iter().filter(|(_, p)| p.leader.is_some());
+    let items = online.map(|(index, _)| (TopicPartition::new(name, *index), spec));
+    let request = client.list_offsets(items.collect(), Isolation::Uncommitted);
+    let mut by_partition = BTreeMap::new();
+    for (partition, result) in request.await {
         if let Some(offset) = result?.offset {
-            found.insert(partition.partition, offset);
+            by_partition.insert(partition.partition, offset);
         }
     }
-    Ok(found)
+    Ok(by_partition)
 }
 
-fn text(name: &str, found: &Details) -> String {
-    let rows = found.configs.iter().map(|c| {
-        let value = c.value.clone().unwrap_or_default();
-        vec![c.name.clone(), value, c.source.name().to_owned()]
+/// Formats the sections SUMMARY, PARTITIONS and CONFIGS.
+fn text/*>format_topic*/(name: &str, details: &Details) -> String {
+    let rows = details.configs.iter().map(|config| {
+        let value = config.value.clone().unwrap_or_default();
+        vec![config.name.clone(), value, config.source.name().to_owned()]
     });
     format!(
         "SUMMARY\nname        {name}\nid          {}\npartitions  {}\n{}\nPARTITIONS\n{}\nCONFIGS\n{}",
-        found.topic.id,
-        found.topic.partitions.len(),
-        durability_note(found).map_or(String::new(), |note| format!("durability  {note}\n")),
-        partitions_table(&found.topic, &found.starts, &found.ends),
+        details.topic.id,
+        details.topic.partitions.len(),
+        durability_note(details).map_or(String::new(), |note| format!("durability  {note}\n")),
+        partitions_table(&details.topic, &details.starts, &details.ends),
         table(&["KEY", "VALUE", "SOURCE"], &rows.collect::<Vec<_>>()),
     )
 }
 
+/// Formats one row per partition, with its leader, replicas, ISR and offsets.
 fn partitions_table(topic: &TopicMetadata, starts: &Offsets, ends: &Offsets) -> String {
-    let list = |nodes: &[corelog_base::NodeId]| {
+    let format_nodes = |nodes: &[corelog_base::NodeId]| {
         let nodes: Vec<String> = nodes.iter().map(|n| n.0.to_string()).collect();
         nodes.join(",")
     };
-    let of = |all: &Offsets, index| all.get(&index).map_or("-".to_owned(), |o| o.0.to_string());
-    let rows = topic.partitions.iter().map(|(index, p)| {
+    let offset_cell = |by_partition: &Offsets, index| by_partition.get(&index).map_or("-".to_owned(), |o| o.0.to_string());
+    let rows = topic.partitions.iter().map(|(index, partition)| {
         vec![
             index.0.to_string(),
-            p.leader.map_or("none".to_owned(), |n| n.0.to_string()),
-            p.leader_epoch.0.to_string(),
-            list(&p.replicas),
-            list(&p.in_sync),
-            of(starts, *index),
-            of(ends, *index),
+            partition.leader.map_or("none".to_owned(), |n| n.0.to_string()),
+            partition.leader_epoch.0.to_string(),
+            format_nodes(&partition.replicas),
+            format_nodes(&partition.in_sync),
+            offset_cell(starts, *index),
+            offset_cell(ends, *index),
         ]
     });
-    let head = [
+    let header = [
         "PARTITION",
         "LEADER",
         "EPOCH",
@@ -117,27 +120,27 @@ fn partitions_table(topic: &TopicMetadata, starts: &Offsets, ends: &Offsets) -> 
         "LOG-START-OFFSET",
         "HIGH-WATERMARK",
     ];
-    table(&head, &rows.collect::<Vec<_>>())
+    table(&header, &rows.collect::<Vec<_>>())
 }
 
-fn value(name: &str, found: &Details) -> serde_json::Value {
+fn value/*>topic_to_json*/(name: &str, details: &Details) -> serde_json::Value {
     let Details {
         topic,
         starts,
         ends,
         configs,
-    } = found;
+    } = details;
     let ids = |nodes: &[corelog_base::NodeId]| nodes.iter().map(|n| n.0).collect::<Vec<_>>();
     let partitions: Vec<_> = topic
         .partitions
         .iter()
-        .map(|(index, p)| {
+        .map(|(index, partition)| {
             json!({
                 "partition": index.0,
-                "leader": p.leader.map(|n| n.0),
-                "epoch": p.leader_epoch.0,
-                "replicas": ids(&p.replicas),
-                "in_sync": ids(&p.in_sync),
+                "leader": partition.leader.map(|n| n.0),
+                "epoch": partition.leader_epoch.0,
+                "replicas": ids(&partition.replicas),
+                "in_sync": ids(&partition.in_sync),
                 "log_start_offset": starts.get(index).map(|o| o.0),
                 "high_watermark": ends.get(index).map(|o| o.0),
             })
@@ -145,7 +148,7 @@ fn value(name: &str, found: &Details) -> serde_json::Value {
         .collect();
     let configs: Vec<_> = configs
         .iter()
-        .map(|c| json!({"key": c.name, "value": c.value, "source": c.source.name()}))
+        .map(|config| json!({"key": config.name, "value": config.value, "source": config.source.name()}))
         .collect();
     json!({
         "name": name,
@@ -153,17 +156,20 @@ fn value(name: &str, found: &Details) -> serde_json::Value {
         "internal": topic.internal,
         "partitions": partitions,
         "configs": configs,
-        "durability_note": durability_note(found),
+        "durability_note": durability_note(details),
     })
 }
 
-/// Says where `durability` means more than its value. Other replicas count on what one replica has acknowledged, so it
-/// must survive the end of that replica's process.
-fn durability_note(found: &Details) -> Option<&'static str> {
+/// Returns a note if the topic has `durability=memory` and several replicas, in which case it
+/// behaves as `written`.
+///
+/// Other replicas rely on what one replica has acknowledged, so that must survive the end of the
+/// replica's process.
+fn durability_note(details: &Details) -> Option<&'static str> {
     let is_memory =
-        |c: &ConfigEntry| c.name == "durability" && c.value.as_deref() == Some("memory");
-    let mut partitions = found.topic.partitions.values();
+        |config: &ConfigEntry| config.name == "durability" && config.value.as_deref() == Some("memory");
+    let mut partitions = details.topic.partitions.values();
     let is_replicated = partitions.any(|partition| partition.replicas.len() > 1);
-    (is_replicated && found.configs.iter().any(is_memory))
+    (is_replicated && details.configs.iter().any(is_memory))
         .then_some("written: a partition with several replicas treats durability=memory as written")
 }

@@ -1,4 +1,4 @@
-//! What `corelog topic list` prints.
+//! The output of `corelog topic list`, with each topic's size and throughput.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,16 +12,17 @@ use tokio::time::timeout;
 
 use super::common::{Common, Failure, print, print_json, table};
 
-/// The list waits no longer for sizes and rates. It is printed without those that are missing then.
-const FIGURES_WAIT: Duration = Duration::from_secs(4);
+/// How long the list waits for sizes and rates. It is then printed without the missing ones.
+const FIGURES_WAIT/*>METRICS_TIMEOUT*/: Duration = Duration::from_secs(4);
 
-pub(super) async fn list(
+/// Fetches the sizes and rates, and prints one row per topic.
+pub(super) async fn list/*>print_topic_list*/(
     client: &Client,
     common: &Common,
     topics: &[(&String, &TopicMetadata)],
 ) -> Result<(), Failure> {
     let (sizes, rates) = tokio::join!(sizes(client), rates(client));
-    let figures = |name: &str| {
+    let metrics = |name: &str| {
         let rate = rates.get(name);
         [
             sizes.get(name).copied(),
@@ -31,7 +32,7 @@ pub(super) async fn list(
     };
     if common.is_json() {
         let values = topics.iter().map(|(name, topic)| {
-            let [size, written, read] = figures(name);
+            let [size, written, read] = metrics(name);
             json!({
                 "name": name,
                 "id": topic.id.to_string(),
@@ -49,26 +50,29 @@ pub(super) async fn list(
         let counts = [topic.partitions.len(), replicas(topic)].map(|count| count.to_string());
         // A cell has no space, because scripts split lines there.
         let cell =
-            |figure: Option<u64>| figure.map_or("-".to_owned(), |n| bytes(n).replace(' ', ""));
-        [&[(*name).clone()][..], &counts, &figures(name).map(cell)].concat()
+            |metric: Option<u64>| metric.map_or("-".to_owned(), |n| bytes(n).replace(' ', ""));
+        [&[(*name).clone()][..], &counts, &metrics(name).map(cell)].concat()
     });
-    let head = ["NAME", "PARTITIONS", "REPLICAS", "SIZE", "IN/S", "OUT/S"];
-    print(&table(&head, &rows.collect::<Vec<_>>()))
+    let header = ["NAME", "PARTITIONS", "REPLICAS", "SIZE", "IN/S", "OUT/S"];
+    print(&table(&header, &rows.collect::<Vec<_>>()))
 }
 
-pub(super) fn replicas(topic: &TopicMetadata) -> usize {
+/// Returns the highest number of replicas among the topic's partitions.
+pub(super) fn replicas/*>replication_factor*/(topic: &TopicMetadata) -> usize {
     let counts = topic.partitions.values().map(|p| p.replicas.len());
     counts.max().unwrap_or(0)
 }
 
-/// The bytes of all replicas on the brokers that answer. Apache Kafka tells them too.
-async fn sizes(client: &Client) -> BTreeMap<String, u64> {
-    let mut asked = JoinSet::new();
+/// Returns the bytes of each topic, summed over its replicas on the brokers that respond. Works
+/// with Apache Kafka too.
+async fn sizes/*>fetch_topic_sizes*/(client: &Client) -> BTreeMap<String, u64> {
+    let mut requests = JoinSet::new();
     for node in client.known().brokers.keys().copied() {
         let client = client.clone();
-        asked.spawn(async move { timeout(FIGURES_WAIT, client.describe_log_dirs(node)).await });
+        requests.spawn(async move { timeout(FIGURES_WAIT, client.describe_log_dirs(node)).await });
     }
-    let dirs = asked
+    // Skip the requests that timed out or failed.
+    let dirs = requests
         .join_all()
         .await
         .into_iter()
@@ -82,8 +86,9 @@ async fn sizes(client: &Client) -> BTreeMap<String, u64> {
     sizes
 }
 
-/// Of the busiest topics. Empty until all nodes tell their figures, because the rate of one node would mislead.
-async fn rates(client: &Client) -> BTreeMap<String, Topic> {
+/// Returns the throughput of the busiest topics, by name. Empty until all nodes report their
+/// metrics, because the rate of one node would mislead.
+async fn rates/*>fetch_topic_rates*/(client: &Client) -> BTreeMap<String, Topic> {
     let status = timeout(FIGURES_WAIT, client.status(Detail::Figures)).await;
     let status = status.ok().and_then(Result::ok).flatten();
     let status = status.filter(|status| status.is_upgrade_finalized || status.nodes.len() == 1);

@@ -1,4 +1,4 @@
-//! `corelog topic trim`.
+//! `corelog topic trim`: deletes the records before an offset.
 
 use clap::Args;
 use corelog_client::{Client, Error, Isolation, TopicPartition};
@@ -6,16 +6,17 @@ use serde_json::json;
 
 use super::common::{Common, Failure, outcomes, print, print_json, say, table, topics_named};
 use super::selection::Partitions;
-use super::start::{Located, PLACE_HELP, Place, parse_place};
+use super::start::{Located, OFFSET_HELP, Place, parse_offset_arg};
 
+/// The arguments of `corelog topic trim`.
 #[derive(Args)]
-#[command(after_help = PLACE_HELP)]
-pub(super) struct Trim {
+#[command(after_help = OFFSET_HELP)]
+pub(super) struct Trim/*>TrimTopicArgs*/ {
     /// The topic, by name.
     #[arg(value_name = "TOPIC")]
     topic: String,
     /// The first record to keep: N, end, -N before the end, or @TIME.
-    #[arg(short, long, value_parser = parse_place, allow_hyphen_values = true)]
+    #[arg(short, long, value_parser = parse_offset_arg, allow_hyphen_values = true)]
     offset: Place,
     #[command(flatten)]
     partitions: Partitions,
@@ -26,21 +27,22 @@ pub(super) struct Trim {
     common: Common,
 }
 
-/// The new start of each partition.
-type Starts = Vec<(TopicPartition, Result<i64, Error>)>;
+/// The new log start offset of each partition, or its error.
+type Starts/*>TrimResults*/ = Vec<(TopicPartition, Result<i64, Error>)>;
 
 impl Trim {
+    /// Trims the selected partitions, and prints their new log start offsets.
     pub(super) async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let topics = topics_named(&client, std::slice::from_ref(&self.topic)).await?;
         let partitions = self.partitions.of_topics(&topics)?;
-        let places = self
+        let targets = self
             .offset
             .find(&client, &partitions, Isolation::Uncommitted);
         let starts = if self.dry {
-            foresee(places.await?)?
+            foresee(targets.await?)?
         } else {
-            trim(&client, places.await?).await
+            trim(&client, targets.await?).await
         };
         let mut rows = Vec::new();
         let mut values = Vec::new();
@@ -71,26 +73,28 @@ impl Trim {
     }
 }
 
-async fn trim(client: &Client, places: Vec<Located>) -> Starts {
-    let items = places.into_iter().map(|at| (at.partition, Some(at.offset)));
+/// Deletes the records before each target offset, with DeleteRecords.
+async fn trim/*>trim_partitions*/(client: &Client, targets: Vec<Located>) -> Starts {
+    let items = targets.into_iter().map(|target| (target.partition, Some(target.offset)));
     let trimmed = client.delete_records(items.collect()).await.into_iter();
-    let start = |(partition, cut): (_, Result<corelog_client::DeletedRecords, _>)| {
-        (partition, cut.map(|cut| cut.start.0))
+    let start = |(partition, deleted): (_, Result<corelog_client::DeletedRecords, _>)| {
+        (partition, deleted.map(|deleted| deleted.start.0))
     };
     trimmed.map(start).collect()
 }
 
-/// What [`trim`] would give. The protocol has no request that only checks a trim.
-fn foresee(places: Vec<Located>) -> Result<Starts, Failure> {
-    let mut beyond = places.iter().filter(|at| at.offset > at.end);
+/// Computes the results of [`trim`] for `--dry`, and prints how many offsets it would delete. The
+/// protocol has no request that only checks a trim.
+fn foresee/*>preview_trim*/(targets: Vec<Located>) -> Result<Starts, Failure> {
+    let mut beyond = targets.iter().filter(|target| target.offset > target.end);
     if let Some(outside) = beyond.find_map(Located::outside) {
         return Err(Failure::refused(outside));
     }
-    let counts = places.iter().map(|at| (at.offset.0 - at.start.0).max(0));
+    let counts = targets.iter().map(|target| (target.offset.0 - target.start.0).max(0));
     say(&format!(
         "Nothing was changed. Offsets that would be deleted: {}",
         counts.sum::<i64>()
     ));
-    let start = |at: Located| (at.partition, Ok(at.offset.max(at.start).0));
-    Ok(places.into_iter().map(start).collect())
+    let start = |target: Located| (target.partition, Ok(target.offset.max(target.start).0));
+    Ok(targets.into_iter().map(start).collect())
 }

@@ -1,4 +1,4 @@
-//! `corelog txn`.
+//! `corelog txn`: inspects and aborts transactions, and finds those that hang.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -16,36 +16,38 @@ use super::common::{
     table,
 };
 use super::listing::TRANSACTIONS;
-use super::selection::parse_index;
+use super::selection::parse_partition_index;
 use super::start::parse_offset;
 use super::terminal::{fields, visible};
 
 /// List, describe and abort transactions.
 #[derive(Args)]
-pub(crate) struct Txn {
+pub(crate) struct Txn/*>TxnArgs*/ {
     #[command(subcommand)]
     command: Command,
 }
 
+/// The subcommands of `corelog txn`.
 #[derive(Subcommand)]
-enum Command {
+enum Command/*>TxnCommand*/ {
     /// List transactional ids; or with --hanging the transactions that no coordinator will end.
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show the transactions of ids: state, producer, age, partitions.
+    /// Show the transaction of each transactional id: state, producer, start time and partitions.
     #[command(visible_alias = "info")]
     Describe(Describe),
-    /// Abort transactions, of ids or of partitions.
+    /// Abort transactions, by transactional id or in a single partition.
     Abort(Abort),
 }
 
+/// The arguments of `corelog txn list`.
 #[derive(Args)]
-struct List {
+struct List/*>ListTransactionsArgs*/ {
     /// Only these states: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort.
     #[arg(long, value_delimiter = ',', value_name = "STATE")]
     states: Vec<String>,
-    /// Transactions that are open in a partition, and that their coordinator knows nothing of: they
-    /// hold up readers of committed records until they are aborted.
+    /// List the transactions that are open in a partition, but unknown to their coordinator. They
+    /// block read_committed consumers until they are aborted.
     #[arg(long, conflicts_with = "states")]
     hanging: bool,
     /// With --hanging: only these topics.
@@ -61,8 +63,9 @@ struct List {
     common: Common,
 }
 
+/// The arguments of `corelog txn describe`.
 #[derive(Args)]
-struct Describe {
+struct Describe/*>DescribeTransactionsArgs*/ {
     /// Transactional ids.
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
@@ -70,21 +73,22 @@ struct Describe {
     common: Common,
 }
 
+/// The arguments of `corelog txn abort`.
 #[derive(Args)]
-struct Abort {
+struct Abort/*>AbortTransactionsArgs*/ {
     /// Transactional ids: their open transactions are aborted, and their producers fenced.
     #[arg(value_name = "ID", required_unless_present_any = ["topic", "hanging"])]
     ids: Vec<String>,
-    /// In place of ids: the topic of a transaction that hangs, with --partition and --start.
+    /// The topic of a hanging transaction. Use it with --partition and --start, instead of ids.
     #[arg(short, long, value_name = "TOPIC", requires_all = ["partition", "start"], conflicts_with = "ids")]
     topic: Option<String>,
-    /// The partition in which it hangs.
-    #[arg(short, long, value_name = "N", value_parser = parse_index, requires = "topic")]
+    /// The partition of the hanging transaction.
+    #[arg(short, long, value_name = "N", value_parser = parse_partition_index, requires = "topic")]
     partition: Option<PartitionIndex>,
-    /// The offset at which it begins, as 'txn list --hanging' shows it.
+    /// The first offset of the hanging transaction, as 'txn list --hanging' shows it.
     #[arg(long, alias = "start-offset", value_name = "OFFSET", value_parser = parse_offset, requires = "topic")]
     start: Option<i64>,
-    /// Everything that 'txn list --hanging' shows.
+    /// Abort all transactions that 'txn list --hanging' shows.
     #[arg(long, conflicts_with_all = ["ids", "topic"])]
     hanging: bool,
     /// Only show what would be aborted.
@@ -104,14 +108,16 @@ impl Txn {
     }
 }
 
-/// A transaction that is open in a partition.
-type Open = (TopicPartition, Offset, PartitionProducer);
+/// A transaction that is open in a partition: the partition, its first offset there, and its
+/// producer.
+type Open/*>OpenTransaction*/ = (TopicPartition, Offset, PartitionProducer);
 
-/// Open transactions, and a failure if offline partitions may have more.
-type Found = (Vec<Open>, Result<(), Failure>);
+/// The open transactions that were found, and an error if offline partitions may have more.
+type Found/*>OpenTransactionScan*/ = (Vec<Open>, Result<(), Failure>);
 
-/// What is open in partitions, by their leaders' word.
-async fn open(client: &Client, topics: &[String]) -> Result<Found, Failure> {
+/// Requests the open transactions from the partition leaders of `topics`, or of all topics if that
+/// is empty.
+async fn open/*>find_open_transactions*/(client: &Client, topics: &[String]) -> Result<Found, Failure> {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let filter = if names.is_empty() {
         TopicFilter::All
@@ -124,64 +130,69 @@ async fn open(client: &Client, topics: &[String]) -> Result<Found, Failure> {
     let mut partitions = Vec::new();
     let mut offline = Vec::new();
     for (name, topic) in &topics {
-        for (index, found) in &topic.partitions {
+        for (index, metadata) in &topic.partitions {
             let partition = TopicPartition::new(name, *index);
-            match found.leader {
+            match metadata.leader {
                 Some(_) => partitions.push(partition),
                 None => offline.push(format!("{name}-{index}")),
             }
         }
     }
-    for (partition, found) in client.describe_producers(partitions).await {
-        match found {
+    for (partition, result) in client.describe_producers(partitions).await {
+        match result {
             Ok(producers) => open.extend(producers.into_iter().filter_map(|producer| {
-                let from = producer.open_from?;
-                Some((partition.clone(), from, producer))
+                let first_offset = producer.open_from?;
+                Some((partition.clone(), first_offset, producer))
             })),
             Err(error) => failed.push((partition.to_string(), error)),
         }
     }
-    outcomes(open.len(), &failed, "ask")?;
+    outcomes(open.len(), &failed, "describe the producers of")?;
     Ok((
         open,
         despite_offline("transactions may be missing", &offline),
     ))
 }
 
-/// Those of which no coordinator knows that they are open in that partition.
-async fn hanging(client: &Client, topics: &[String]) -> Result<Found, Failure> {
-    // The partitions first: what is opened afterwards is not taken for hanging.
-    let (open, complete) = open(client, topics).await?;
+/// Returns the transactions that are open in a partition, although no coordinator lists that
+/// partition for them.
+async fn hanging/*>find_hanging_transactions*/(client: &Client, topics: &[String]) -> Result<Found, Failure> {
+    // Query the partitions before the coordinators, so that a transaction that begins in between is
+    // not mistaken for hanging.
+    let (open, completeness) = open(client, topics).await?;
     let producers: BTreeSet<ProducerId> = open.iter().map(|(_, _, p)| p.producer).collect();
-    let mut known: BTreeMap<ProducerId, DescribedTransaction> = BTreeMap::new();
+    let mut by_producer: BTreeMap<ProducerId, DescribedTransaction> = BTreeMap::new();
     let list = async || client.list_transactions(&[]).await;
-    let (all, whole) = TRANSACTIONS.ask(client, list).await?;
-    // One that is missing would be taken for hanging, and somebody would abort a part of it.
-    whole?;
-    for listed in all {
+    let (listing, listing_completeness) = TRANSACTIONS.ask(client, list).await?;
+    // A transaction that is missing from the list would be mistaken for hanging, and an operator
+    // might abort a part of it.
+    listing_completeness?;
+    for listed in listing {
         if producers.contains(&listed.producer) {
             let described = client.describe_transaction(&listed.id).await?;
-            known.insert(listed.producer, described);
+            by_producer.insert(listed.producer, described);
         }
     }
     let is_known = |(partition, _, producer): &Open| {
-        let transaction = known.get(&producer.producer);
+        let transaction = by_producer.get(&producer.producer);
         transaction.is_some_and(|transaction| transaction.partitions.contains(partition))
     };
     let mut hanging = Vec::new();
-    for found in open {
-        // One that has ended meanwhile is not open any more.
-        if !is_known(&found) && still_open(client, &found).await? {
-            hanging.push(found);
+    for candidate in open {
+        // Check again: the transaction may have ended between the two queries.
+        if !is_known(&candidate) && still_open(client, &candidate).await? {
+            hanging.push(candidate);
         }
     }
-    Ok((hanging, complete))
+    Ok((hanging, completeness))
 }
 
-async fn still_open(client: &Client, (partition, from, of): &Open) -> Result<bool, Error> {
-    for (_, found) in client.describe_producers(vec![partition.clone()]).await {
-        let mut producers = found?.into_iter();
-        if producers.any(|p| p.producer == of.producer && p.open_from == Some(*from)) {
+/// Returns whether the partition's leader still reports this transaction as open.
+async fn still_open/*>is_still_open*/(client: &Client, transaction: &Open) -> Result<bool, Error> {
+    let (partition, first_offset, owner) = transaction;
+    for (_, result) in client.describe_producers(vec![partition.clone()]).await {
+        let mut producers = result?.into_iter();
+        if producers.any(|p| p.producer == owner.producer && p.open_from == Some(*first_offset)) {
             return Ok(true);
         }
     }
@@ -189,18 +200,21 @@ async fn still_open(client: &Client, (partition, from, of): &Open) -> Result<boo
 }
 
 impl List {
+    /// Prints the transactional ids, or the hanging transactions. Fails afterwards if the list may
+    /// be incomplete.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         if self.hanging {
-            let (found, complete) = hanging(&client, &self.topics).await?;
-            return self.print_hanging(&found).and(complete);
+            let (transactions, completeness) = hanging(&client, &self.topics).await?;
+            return self.print_hanging(&transactions).and(completeness);
         }
         let list = async || client.list_transactions(&self.states).await;
-        let (listed, whole) = TRANSACTIONS.ask(&client, list).await?;
+        let (listed, listing_completeness) = TRANSACTIONS.ask(&client, list).await?;
         self.print(listed)?;
-        whole
+        listing_completeness
     }
 
+    /// Prints the transactional ids as a table or as JSON.
     fn print(&self, listed: Vec<ListedTransaction>) -> Result<(), Failure> {
         if self.common.is_json() {
             let values = listed.iter().map(|transaction| {
@@ -227,13 +241,14 @@ impl List {
         print(&table(&["ID", "PRODUCER", "STATE", "COORDINATOR"], &rows))
     }
 
-    fn print_hanging(&self, found: &[Open]) -> Result<(), Failure> {
+    /// Prints hanging transactions as a table or as JSON.
+    fn print_hanging(&self, transactions: &[Open]) -> Result<(), Failure> {
         if self.common.is_json() {
-            let values = found.iter().map(|(partition, from, producer)| {
+            let values = transactions.iter().map(|(partition, first_offset, producer)| {
                 json!({
                     "topic": partition.topic,
                     "partition": partition.partition.0,
-                    "start": from.0,
+                    "start": first_offset.0,
                     "producer_id": producer.producer.0,
                     "producer_epoch": producer.epoch,
                     "last_timestamp_ms": producer.last_timestamp.0,
@@ -241,22 +256,23 @@ impl List {
             });
             return print_json(&values.collect());
         }
-        let rows = found.iter().map(|(partition, from, producer)| {
+        let rows = transactions.iter().map(|(partition, first_offset, producer)| {
             vec![
                 partition.topic.clone(),
                 partition.partition.to_string(),
-                from.to_string(),
+                first_offset.to_string(),
                 producer.producer.0.to_string(),
                 producer.epoch.to_string(),
             ]
         });
         let rows: Vec<Vec<String>> = rows.collect();
-        let head = ["TOPIC", "PARTITION", "START", "PRODUCER", "EPOCH"];
-        print(&table(&head, &rows))
+        let header = ["TOPIC", "PARTITION", "START", "PRODUCER", "EPOCH"];
+        print(&table(&header, &rows))
     }
 }
 
 impl Describe {
+    /// Prints the transaction of each id. If one fails, the others are still printed.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let mut texts = Vec::new();
@@ -280,9 +296,10 @@ impl Describe {
     }
 }
 
-fn text(id: &str, described: &DescribedTransaction) -> String {
+/// Formats a transaction as a summary and a table of its partitions.
+fn text/*>format_transaction*/(id: &str, described: &DescribedTransaction) -> String {
     let started = described.started.map_or(-1, |started| started.0);
-    let head = [
+    let header = [
         ("ID", id.to_owned()),
         ("STATE", described.state.clone()),
         ("PRODUCER", described.producer.0.to_string()),
@@ -291,7 +308,7 @@ fn text(id: &str, described: &DescribedTransaction) -> String {
         ("STARTED-MS", started.to_string()),
         ("COORDINATOR", described.coordinator.to_string()),
     ];
-    let mut text = fields(&head);
+    let mut text = fields(&header);
     let rows = described.partitions.iter();
     let rows = rows.map(|p| vec![p.topic.clone(), p.partition.to_string()]);
     let rows: Vec<Vec<String>> = rows.collect();
@@ -301,7 +318,7 @@ fn text(id: &str, described: &DescribedTransaction) -> String {
     text
 }
 
-fn value(id: &str, described: &DescribedTransaction) -> serde_json::Value {
+fn value/*>transaction_to_json*/(id: &str, described: &DescribedTransaction) -> serde_json::Value {
     let partitions = described.partitions.iter();
     let partitions = partitions.map(|partition| {
         json!({
@@ -322,20 +339,23 @@ fn value(id: &str, described: &DescribedTransaction) -> serde_json::Value {
 }
 
 impl Abort {
+    /// Aborts all hanging transactions, those of the given ids, or the one at the given offset.
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         if self.hanging {
-            let (found, complete) = hanging(&client, &[]).await?;
-            return self.abort_all(&client, &found).await.and(complete);
+            let (transactions, completeness) = hanging(&client, &[]).await?;
+            return self.abort_all(&client, &transactions).await.and(completeness);
         }
         let (Some(topic), Some(partition), Some(start)) = (&self.topic, self.partition, self.start)
         else {
             return self.abort_ids(&client).await;
         };
-        let (mut found, complete) = open(&client, std::slice::from_ref(topic)).await?;
-        found.retain(|(p, from, _)| p.partition == partition && from.0 == start);
-        if found.is_empty() {
-            complete.map_err(|offline| Failure {
+        let (mut transactions, completeness) = open(&client, std::slice::from_ref(topic)).await?;
+        transactions.retain(|(p, first_offset, _)| p.partition == partition && first_offset.0 == start);
+        if transactions.is_empty() {
+            // The transaction may be in an offline partition. Nothing was aborted, so this is no
+            // partial success.
+            completeness.map_err(|offline| Failure {
                 code: EXIT_REFUSED,
                 ..offline
             })?;
@@ -346,28 +366,29 @@ impl Abort {
                 ))
             });
         }
-        self.abort_all(&client, &found).await
+        self.abort_all(&client, &transactions).await
     }
 
-    async fn abort_ids(&self, client: &Client) -> Result<(), Failure> {
-        let mut done = Vec::new();
+    /// Fences the producer of each transactional id, which aborts its open transaction.
+    async fn abort_ids/*>abort_by_id*/(&self, client: &Client) -> Result<(), Failure> {
+        let mut fenced = Vec::new();
         let mut failed = Vec::new();
         for id in &self.ids {
-            // Fencing would create an id that is not there.
+            // Describe first, because fencing would create an id that doesn't exist.
             let mut described = client.describe_transaction(id).await;
             if described.is_ok() && !self.dry {
                 described = client.fence_transactional_id(id).await.and(described);
             }
             match described {
-                Ok(described) => done.push((id, described.state)),
+                Ok(described) => fenced.push((id, described.state)),
                 Err(error) => failed.push((id.clone(), error)),
             }
         }
         let verb = if self.dry { "would fence" } else { "fenced" };
-        let lines = done.iter().map(|(id, state)| {
+        let lines = fenced.iter().map(|(id, state)| {
             format!("{verb} the producer of {} in state {state}\n", visible(id))
         });
-        let values = done
+        let values = fenced
             .iter()
             .map(|(id, state)| json!({"id": id, "state": state}));
         if self.common.is_json() {
@@ -375,35 +396,36 @@ impl Abort {
         } else {
             print(&lines.collect::<String>())?
         }
-        outcomes(done.len(), &failed, "abort")
+        outcomes(fenced.len(), &failed, "abort")
     }
 
-    async fn abort_all(&self, client: &Client, found: &[Open]) -> Result<(), Failure> {
-        let mut done = Vec::new();
+    /// Aborts each transaction directly in its partition, without its coordinator.
+    async fn abort_all/*>abort_in_partitions*/(&self, client: &Client, transactions: &[Open]) -> Result<(), Failure> {
+        let mut succeeded = Vec::new();
         let mut failed = Vec::new();
-        for (partition, from, producer) in found {
+        for (partition, first_offset, producer) in transactions {
             let aborted = if self.dry {
                 Ok(())
             } else {
                 client.abort_in_partition(partition, *producer).await
             };
             match aborted {
-                Ok(()) => done.push((partition, from)),
+                Ok(()) => succeeded.push((partition, first_offset)),
                 Err(error) => failed.push((partition.to_string(), error)),
             }
         }
         let verb = if self.dry { "would abort" } else { "aborted" };
-        let lines = done
+        let lines = succeeded
             .iter()
-            .map(|(at, from)| format!("{verb} at offset {from} of {at}\n"));
-        let values = done.iter().map(
-            |(at, from)| json!({"topic": at.topic, "partition": at.partition.0, "start": from.0}),
+            .map(|(partition, first_offset)| format!("{verb} at offset {first_offset} of {partition}\n"));
+        let values = succeeded.iter().map(
+            |(partition, first_offset)| json!({"topic": partition.topic, "partition": partition.partition.0, "start": first_offset.0}),
         );
         if self.common.is_json() {
             print_json(&values.collect())?
         } else {
             print(&lines.collect::<String>())?
         }
-        outcomes(done.len(), &failed, "abort in")
+        outcomes(succeeded.len(), &failed, "abort the transaction in")
     }
 }

@@ -1,4 +1,4 @@
-//! `corelog cluster upgrade`.
+//! `corelog cluster upgrade`: shows the nodes' versions, and finalizes the feature level.
 
 use std::ops::RangeInclusive;
 
@@ -9,43 +9,47 @@ use serde_json::json;
 
 use super::common::{Common, Failure, print, print_json, table};
 
-/// The feature whose level says what the nodes of a cluster may do together.
-const LEVEL: &str = "corelog.version";
+/// The feature whose level determines which records and messages the nodes of a cluster may use.
+const LEVEL/*>VERSION_FEATURE*/: &str = "corelog.version";
 
 /// Show which version of corelog each node runs, and whether the next feature level can be finalized.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Upgrade {
+pub(super) struct Upgrade/*>UpgradeArgs*/ {
     #[command(subcommand)]
-    step: Option<Step>,
+    step/*>command*/: Option<Step>,
     #[command(flatten)]
     common: Common,
 }
 
+/// The subcommands of `corelog cluster upgrade`.
 #[derive(Subcommand)]
-enum Step {
-    /// Finalize the highest feature level that all nodes know. From then on, no node can be downgraded.
+enum Step/*>UpgradeCommand*/ {
+    /// Finalize the highest feature level that all nodes support. From then on, no node can be
+    /// downgraded.
     Finalize {
         #[command(flatten)]
         common: Common,
     },
 }
 
-/// What is known of a node.
-struct Known {
+/// The program version and the feature levels of one node.
+struct Known/*>NodeVersionInfo*/ {
     node: NodeId,
-    /// None if it can't be reached.
-    program: Option<String>,
-    /// None if it can't be reached, or runs a version from before there were levels to finalize.
-    level: Option<Feature>,
+    /// The version of corelog, or `None` if the node is unreachable.
+    program/*>version*/: Option<String>,
+    /// The supported and finalized feature levels. `None` if the node is unreachable, or its
+    /// version predates feature levels.
+    level/*>feature*/: Option<Feature>,
 }
 
-/// The cluster's level, and the one that its nodes can get to.
-struct Levels {
-    reached: i16,
-    next: i16,
-    /// A node that can be asked to get there.
-    asks: NodeId,
+/// The cluster's finalized feature level, and the level that an upgrade would reach.
+struct Levels/*>UpgradeLevels*/ {
+    reached/*>finalized*/: i16,
+    /// The highest level that any node supports.
+    next/*>target*/: i16,
+    /// A node that supports the target level, and gets the request to finalize it.
+    asks/*>newest_node*/: NodeId,
 }
 
 impl Upgrade {
@@ -57,18 +61,18 @@ impl Upgrade {
     }
 }
 
-async fn ask(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
+/// Fetches each node's version, and derives the cluster's feature levels. Fails if no node reports
+/// a feature level.
+async fn ask/*>fetch_versions*/(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
     let mut nodes = Vec::new();
     // The metadata leaves out the nodes that are down, and those are what an upgrade waits for.
-    for known in client.health().await?.nodes {
-        let node = known.node;
-        if !known.is_reachable {
-            let program = None;
-            let level = None;
+    for status in client.health().await?.nodes {
+        let node = status.node;
+        if !status.is_reachable {
             nodes.push(Known {
                 node,
-                program,
-                level,
+                program: None,
+                level: None,
             });
             continue;
         }
@@ -80,11 +84,11 @@ async fn ask(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
             level: client.feature(node, LEVEL).await.ok().flatten(),
         });
     }
-    let known = nodes
+    let features = nodes
         .iter()
         .filter_map(|node| Some((node.node, node.level.as_ref()?)));
-    let newest = known.max_by_key(|(_, level)| *level.known.end());
-    let Some((asks, level)) = newest else {
+    let newest = features.max_by_key(|(_, level)| *level.known.end());
+    let Some((newest_node, level)) = newest else {
         return Err(Failure::refused(
             "no broker of this cluster has a feature level that can be finalized",
         ));
@@ -92,19 +96,20 @@ async fn ask(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
     let levels = Levels {
         reached: level.finalized.unwrap_or(0),
         next: *level.known.end(),
-        asks,
+        asks: newest_node,
     };
     Ok((nodes, levels))
 }
 
-async fn show(common: &Common) -> Result<(), Failure> {
+/// Prints the nodes' versions, and whether the next feature level can be finalized.
+async fn show/*>show_upgrade*/(common: &Common) -> Result<(), Failure> {
     let client = common.client().await?;
     let (nodes, levels) = ask(&client).await?;
-    let next_level = levels.next;
-    let forbids = client.finalize_feature(levels.asks, LEVEL, next_level, true).await;
-    let forbids = forbids.err().map(|error| error.to_string());
+    // This request only validates.
+    let blocker = client.finalize_feature(levels.asks, LEVEL, levels.next, true).await;
+    let blocker = blocker.err().map(|error| error.to_string());
     if common.is_json() {
-        let range = |known: &RangeInclusive<i16>| json!([known.start(), known.end()]);
+        let range = |supported: &RangeInclusive<i16>| json!([supported.start(), supported.end()]);
         let rows = nodes.iter().map(|node| {
             json!({
                 "id": node.node.0,
@@ -115,32 +120,32 @@ async fn show(common: &Common) -> Result<(), Failure> {
         return print_json(&json!({
             "level": levels.reached,
             "next": levels.next,
-            "forbids": forbids,
+            "forbids": blocker,
             "nodes": rows.collect::<Vec<_>>(),
         }));
     }
     let rows = nodes.iter().map(|node| {
-        let known = node.level.as_ref().map(|level| &level.known);
+        let supported = node.level.as_ref().map(|level| &level.known);
         vec![
             node.node.to_string(),
             node.program
                 .clone()
                 .unwrap_or_else(|| "not reached".to_owned()),
-            known.map_or_else(String::new, |known| {
-                format!("{} to {}", known.start(), known.end())
+            supported.map_or_else(String::new, |supported| {
+                format!("{} to {}", supported.start(), supported.end())
             }),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let nodes = table(&["NODE", "VERSION", "LEVELS"], &rows);
-    print(&format!("{nodes}\n{}\n", levels.tell(forbids.as_deref())))
+    print(&format!("{nodes}\n{}\n", levels.tell(blocker.as_deref())))
 }
 
+/// Finalizes the highest feature level that a node supports, and prints it.
 async fn finalize(common: &Common) -> Result<(), Failure> {
     let client = common.client().await?;
     let (_, levels) = ask(&client).await?;
-    let next_level = levels.next;
-    client.finalize_feature(levels.asks, LEVEL, next_level, false).await?;
+    client.finalize_feature(levels.asks, LEVEL, levels.next, false).await?;
     if common.is_json() {
         return print_json(&json!({ "level": levels.next }));
     }
@@ -148,18 +153,20 @@ async fn finalize(common: &Common) -> Result<(), Failure> {
 }
 
 impl Levels {
-    fn tell(&self, forbids: Option<&str>) -> String {
-        let Self { reached, next, .. } = self;
-        match forbids {
-            _ if reached == next => {
-                format!("the cluster has feature level {reached}, the highest that its nodes know")
+    /// Formats the state of the upgrade. `blocker` is the cluster's reason to refuse the target
+    /// level.
+    fn tell/*>describe*/(&self, blocker: Option<&str>) -> String {
+        let Self { reached: finalized, next, .. } = self;
+        match blocker {
+            _ if finalized == next => {
+                format!("the cluster has feature level {finalized}, the highest that its nodes support")
             }
-            Some(why) => format!(
-                "the cluster has feature level {reached}, and can't have feature level {next} yet:\n  {why}"
+            Some(reason) => format!(
+                "the cluster has feature level {finalized}, and can't have feature level {next} yet:\n  {reason}"
             ),
             None => format!(
-                "the cluster has feature level {reached}, and all nodes know feature level {next}. Each node can still go back to the \
-                 version before, until you run 'corelog cluster upgrade finalize'"
+                "the cluster has feature level {finalized}, and all nodes support feature level {next}. Each node can still go back to the \
+                 previous version, until you run 'corelog cluster upgrade finalize'"
             ),
         }
     }

@@ -6,25 +6,29 @@ use std::path::PathBuf;
 use corelog_auth::{Hash, Mechanism};
 use corelog_client::{Broker, Client};
 
-/// They reach the cluster as this command did: by the same listener, with the same trust store.
-pub(crate) struct ClientSettings<'a> {
-    /// The lines that both clients spell alike.
-    shared: String,
+/// The client settings that are printed for a user. They reach the cluster as this command did: by
+/// the same listener, with the same trust store.
+pub(crate) struct ClientSettings/*>UserClientSettings*/<'a> {
+    /// The lines that are the same for Java and librdkafka.
+    shared/*>common_lines*/: String,
     trust: Trust,
     user: &'a str,
     password: &'a str,
 }
 
-enum Trust {
-    /// No TLS, or the host's authorities.
+/// The trust store that a client needs to verify the brokers.
+enum Trust/*>TrustStoreFile*/ {
+    /// The connection has no TLS, or uses the host's certificate authorities.
     NotNeeded,
+    /// A file of PEM certificates.
     Pem(PathBuf),
     /// JKS or PKCS12, which librdkafka doesn't read as a trust store.
-    OfJava(PathBuf),
+    OfJava/*>JavaKeyStore*/(PathBuf),
 }
 
 impl<'a> ClientSettings<'a> {
-    pub(crate) fn of(client: &Client, hash: Hash, user: &'a str, password: &'a str) -> Self {
+    /// Derives the settings from the brokers and the TLS configuration of `client`.
+    pub(crate) fn of/*>from_client*/(client: &Client, hash: Hash, user: &'a str, password: &'a str) -> Self {
         let brokers: Vec<String> = client
             .known()
             .brokers
@@ -58,7 +62,9 @@ impl<'a> ClientSettings<'a> {
         }
     }
 
-    pub(crate) fn java(&self) -> String {
+    /// Formats the settings as a `client.properties` for Java clients.
+    pub(crate) fn java/*>to_java*/(&self) -> String {
+        // Escape twice: for a JAAS string, and then for the properties file.
         let quoted = |text: &str| escaped(&text.replace('\\', "\\\\").replace('"', "\\\""));
         let location = |path: &PathBuf| {
             format!(
@@ -82,7 +88,8 @@ impl<'a> ClientSettings<'a> {
         )
     }
 
-    pub(crate) fn librdkafka(&self) -> String {
+    /// Formats the settings for librdkafka and kcat.
+    pub(crate) fn librdkafka/*>to_librdkafka*/(&self) -> String {
         let trust = match &self.trust {
             Trust::NotNeeded => String::new(),
             Trust::Pem(path) => format!("ssl.ca.location={}\n", path.display()),
@@ -100,13 +107,13 @@ impl<'a> ClientSettings<'a> {
     }
 }
 
-/// A value for `java.util.Properties`, which reads Latin-1.
-fn escaped(text: &str) -> String {
+/// Escapes a value as printable ASCII for `java.util.Properties`, which reads Latin-1.
+fn escaped/*>escape_java_property*/(text: &str) -> String {
     let mut out = String::new();
     for unit in text.replace('\\', "\\\\").encode_utf16() {
         match u8::try_from(unit) {
             Ok(byte @ b' '..=b'~') => out.push(char::from(byte)),
-            _ => write!(out, "\\u{unit:04x}").expect("a string takes all"),
+            _ => write!(out, "\\u{unit:04x}").expect("writing to a String cannot fail"),
         }
     }
     out
