@@ -53,7 +53,7 @@ fn partitions_without_a_majority_go_on_with_what_is_left() {
     assert!(code == 1 && error.contains("can be reached"), "{error}");
     let (code, said, error) = run(&brokers, &["cluster", "recover", "--lost", &lost], "");
     assert!(
-        code == 0 && said.contains("They have leaders again"),
+        code == 0 && said.contains("The partitions have leaders again"),
         "{said}{error}"
     );
     assert_eq!(

@@ -283,7 +283,7 @@ fn a_recovery_without_a_controller_quorum_names_the_command_that_helps() {
     nodes[1..].iter_mut().for_each(Node::kill);
     let left = nodes[0].kafka();
     let said = until_it_says(&left, &["cluster", "recover"], "corelog log recover");
-    assert!(!said.contains("what is left: --lost"), "{said}");
+    assert!(!said.contains("the remaining replicas: --lost"), "{said}");
     let (code, _, error) = run(
         &left,
         &["cluster", "recover", "--lost", &lost.join(",")],

@@ -58,7 +58,7 @@ fn root_reads_the_settings_of_the_service_as_its_user() {
         ),
         (
             format!("sasl.oauthbearer.token.endpoint.url=file:{root}/secret"),
-            "no token file",
+            "does not read a token file",
         ),
     ] {
         fs::write(&file, format!("security.protocol=SASL_SSL\n{lines}\n")).unwrap();

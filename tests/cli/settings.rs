@@ -206,7 +206,7 @@ fn a_producer_says_why_nothing_is_written() {
     broker.kill().unwrap();
     broker.wait().unwrap();
     assert!(
-        said.contains("nothing is written") && said.contains(&nobody),
+        said.contains("records are not being written") && said.contains(&nobody),
         "{said}"
     );
 }

@@ -208,7 +208,7 @@ fn a_drain_whose_target_dies_says_so_and_is_taken_back() {
 
     until(&four.brokers, &["cluster", "undrain", &source.to_string()]);
     four.check_rests_on(&four.replicas);
-    drain.says("takes partitions again: somebody has undrained it");
+    drain.says("accepts partitions again: somebody has undrained it");
     assert_eq!(drain.ends(), Some(1));
 }
 

@@ -81,7 +81,7 @@ fn all_commands_read_times_and_partitions_alike() {
         || broker.json(&["group", "describe", "g"])[0]["partitions"][0]["committed"].clone();
     assert_eq!(committed(), 3);
     broker.check("topic trim t -p 0 -o 1", 0, "");
-    broker.check("group seek g -t t -p 0 --to 0", 0, "taking 1");
+    broker.check("group seek g -t t -p 0 --to 0", 0, "using 1");
     assert_eq!(committed(), 1);
     commit(&broker, 99);
     broker.check(

@@ -78,7 +78,7 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     nodes.iter().for_each(Node::is_ready);
     check_level(&nodes, &next);
     let told = until(&first, &SHOW);
-    assert!(told.contains("the highest that its nodes know"), "{told}");
+    assert!(told.contains("the highest that its nodes support"), "{told}");
     until_healthy(&first);
     let told = until(&first, &["cluster", "health"]);
     assert!(!told.contains("not finalized"), "{told}");
