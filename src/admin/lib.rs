@@ -1,8 +1,8 @@
-//! What operators and their tools call: Kafka's administrative APIs, the status of the cluster, and
-//! the HTTP listener with the status page.
+//! The interfaces for operators and their tools: Kafka's administrative APIs, the status of the
+//! cluster, and the HTTP listener with the status page.
 //!
-//! No produced or fetched record passes this crate, so it is compiled for size, which takes less
-//! than half of the time. Connections, logins and the checks of ACLs are those of `corelog-front`.
+//! This crate is not on the path of produce or fetch requests, so it is optimized for size, which
+//! more than halves its compile time. Connections, logins and ACL checks come from `corelog-front`.
 //!
 //! Tests that need a broker are in `tests/simkafka/tests/listeners`.
 

@@ -1,4 +1,4 @@
-//! Connections that end: at a deadline, or when there are too many.
+//! Bounds the number of HTTP connections, and how long each may go without a response.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -13,44 +13,48 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Connections at a time: probes and scrapers are few.
+/// The maximum number of open connections per HTTP listener. Probes and scrapers need few.
 pub(super) const CONNECTIONS_MAX: usize = 128;
-/// A pause when accepting fails (no descriptors left), before it is tried again.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a failed accept, for example when no file descriptor is left.
+const ACCEPT_PAUSE/*>ACCEPT_BACKOFF*/: Duration = Duration::from_millis(100);
 
-/// A listener whose connections are guarded.
-pub(super) struct Guard {
+/// A TCP listener that gives each connection an idle timeout, and closes the oldest connection when
+/// there are too many.
+pub(super) struct Guard/*>GuardedListener*/ {
     listener: TcpListener,
-    wait: Duration,
-    /// One for each open connection, the oldest first; a dropped one ends its connection.
-    open: VecDeque<oneshot::Sender<()>>,
+    /// How long a connection may stay open without the server writing to it.
+    wait/*>idle_timeout*/: Duration,
+    /// One sender per open connection, oldest first. Dropping a sender closes its connection.
+    open/*>open_connections*/: VecDeque<oneshot::Sender<()>>,
 }
 
 impl Guard {
-    pub(super) fn new(listener: TcpListener, wait: Duration) -> Self {
+    pub(super) fn new(listener: TcpListener, idle_timeout: Duration) -> Self {
         Self {
             listener,
-            wait,
+            wait: idle_timeout,
             open: VecDeque::new(),
         }
     }
 
+    /// Registers a new connection and starts its idle timer. Evicts the oldest connection if
+    /// [`CONNECTIONS_MAX`] are open.
     fn admit(&mut self, stream: TcpStream) -> Guarded<TcpStream> {
         self.open.retain(|connection| !connection.is_closed());
         while self.open.len() >= CONNECTIONS_MAX {
             self.open.pop_front();
         }
-        let (keep, ended) = oneshot::channel();
-        self.open.push_back(keep);
-        let limits = Limits {
+        let (keep_open, evicted) = oneshot::channel();
+        self.open.push_back(keep_open);
+        let expiry = Limits {
             wait: self.wait,
             due: Box::pin(sleep(self.wait)),
-            ended,
+            ended: evicted,
         };
-        Guarded { stream, limits }
+        Guarded { stream, limits: expiry }
     }
 
-    /// Waits for the next connection.
+    /// Waits for the next connection. A failed accept is logged and retried.
     pub(super) async fn accept(&mut self) -> Guarded<TcpStream> {
         loop {
             match self.listener.accept().await {
@@ -64,39 +68,47 @@ impl Guard {
     }
 }
 
-/// A connection that is closed unless it sends something within each `wait`. What it receives does
-/// not count: a request may come byte by byte for ever.
-pub(super) struct Guarded<S> {
+/// A stream whose I/O fails once it is evicted, or once the server has written nothing for the idle
+/// timeout.
+///
+/// Received bytes don't reset the timer, because a client could send a request byte by byte
+/// forever.
+pub(super) struct Guarded/*>GuardedStream*/<S> {
     stream: S,
-    limits: Limits,
+    limits/*>expiry*/: Limits,
 }
 
-struct Limits {
-    wait: Duration,
-    due: Pin<Box<Sleep>>,
-    ended: oneshot::Receiver<()>,
+/// The two events that end an HTTP connection: its idle deadline and its eviction.
+struct Limits/*>ConnectionExpiry*/ {
+    /// How far into the future each write moves the deadline.
+    wait/*>idle_timeout*/: Duration,
+    due/*>idle_deadline*/: Pin<Box<Sleep>>,
+    /// Completes when the listener evicts this connection in favour of a newer one.
+    ended/*>evicted*/: oneshot::Receiver<()>,
 }
 
 impl Guarded<TcpStream> {
-    /// Puts another stream on top of the socket. The deadline runs meanwhile.
-    pub(super) async fn open<S, T, F: Future<Output = io::Result<(S, T)>>>(
+    /// Wraps the socket in the stream that `handshake` returns, such as TLS, and passes its second
+    /// result through. The idle deadline and eviction also apply during the handshake.
+    pub(super) async fn open/*>upgrade*/<S, T, F: Future<Output = io::Result<(S, T)>>>(
         self,
-        open: impl FnOnce(TcpStream) -> F,
+        handshake: impl FnOnce(TcpStream) -> F,
     ) -> io::Result<(Guarded<S>, T)> {
-        let Self { stream, mut limits } = self;
-        let ended = poll_fn(|cx| {
-            limits
+        let Self { stream, limits: mut expiry } = self;
+        let expired = poll_fn(|cx| {
+            expiry
                 .check(cx)
                 .err()
-                .map_or(Poll::Pending, |why| Poll::Ready(Err(why)))
+                .map_or(Poll::Pending, |error| Poll::Ready(Err(error)))
         });
-        let (stream, beside) = or(ended, open(stream)).await?;
-        Ok((Guarded { stream, limits }, beside))
+        let (stream, extra) = or(expired, handshake(stream)).await?;
+        Ok((Guarded { stream, limits: expiry }, extra))
     }
 }
 
 impl Limits {
-    /// Whether it may go on; asked at every poll, so that the task is woken when it may not.
+    /// Fails if the connection was evicted or has timed out. Otherwise registers the task to be
+    /// woken by either event, so every poll of the stream must call this.
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if Pin::new(&mut self.ended).poll(cx).is_ready() {
             return Err(io::ErrorKind::ConnectionAborted.into());
@@ -107,10 +119,11 @@ impl Limits {
         }
     }
 
-    fn goes_on(&mut self, sent: &Poll<io::Result<usize>>) {
-        if matches!(sent, Poll::Ready(Ok(1..))) {
-            let due = Instant::now() + self.wait;
-            self.due.as_mut().reset(due);
+    /// Restarts the idle timer if a write has accepted at least one byte.
+    fn goes_on/*>extend_after_write*/(&mut self, written: &Poll<io::Result<usize>>) {
+        if matches!(written, Poll::Ready(Ok(1..))) {
+            let deadline = Instant::now() + self.wait;
+            self.due.as_mut().reset(deadline);
         }
     }
 }
@@ -133,9 +146,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.limits.check(cx)?;
-        let sent = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.limits.goes_on(&sent);
-        sent
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.limits.goes_on(&written);
+        written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -159,50 +172,50 @@ mod tests {
     use super::super::{Board, listen, serve};
     use super::*;
 
-    async fn serving(wait: Duration) -> SocketAddr {
+    async fn serving/*>start_server*/(idle_timeout: Duration) -> SocketAddr {
         let listener = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(serve(listener, Arc::new(Board::new()), wait));
+        tokio::spawn(serve(listener, Arc::new(Board::new()), idle_timeout));
         address
     }
 
-    async fn is_answered(stream: &mut TcpStream) -> bool {
+    async fn is_answered/*>responds_to_probe*/(stream: &mut TcpStream) -> bool {
         let request = b"GET /live HTTP/1.1\r\nHost: x\r\n\r\n";
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         if stream.write_all(request).await.is_err() {
             return false;
         }
-        while !answer.ends_with(b"live\n") {
-            if !matches!(stream.read_buf(&mut answer).await, Ok(1..)) {
+        while !response.ends_with(b"live\n") {
+            if !matches!(stream.read_buf(&mut response).await, Ok(1..)) {
                 return false;
             }
         }
-        answer.starts_with(b"HTTP/1.1 200")
+        response.starts_with(b"HTTP/1.1 200")
     }
 
     #[tokio::test]
     async fn a_request_that_never_ends_is_closed() {
         let address = serving(Duration::from_millis(300)).await;
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let mut rest = Vec::new();
+        let mut received = Vec::new();
         stream.write_all(b"GET /live HT").await.unwrap();
-        // Ends, whatever it ends with.
-        let _ = stream.read_to_end(&mut rest).await;
-        assert!(!rest.starts_with(b"HTTP/1.1 200"));
+        // Only the close matters, whether it is orderly or a reset.
+        let _ = stream.read_to_end(&mut received).await;
+        assert!(!received.starts_with(b"HTTP/1.1 200"));
     }
 
     #[tokio::test]
-    async fn the_oldest_gives_way() {
+    async fn the_oldest_gives_way/*>the_oldest_connection_is_evicted*/() {
         let address = serving(Duration::from_secs(3600)).await;
         let mut oldest = TcpStream::connect(address).await.unwrap();
         assert!(is_answered(&mut oldest).await);
-        let mut held = Vec::new();
+        let mut newer_streams = Vec::new();
         for _ in 0..CONNECTIONS_MAX {
             let mut stream = TcpStream::connect(address).await.unwrap();
             assert!(is_answered(&mut stream).await);
-            held.push(stream);
+            newer_streams.push(stream);
         }
         assert!(!is_answered(&mut oldest).await);
-        assert!(is_answered(&mut held[0]).await);
+        assert!(is_answered(&mut newer_streams[0]).await);
     }
 }

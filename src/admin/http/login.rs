@@ -1,4 +1,4 @@
-//! Which requests need a login, on a node whose clients authenticate.
+//! Authenticates HTTP requests on a node that requires logins.
 
 use bytes::Bytes;
 use corelog_front::login::{HttpLogins, HttpRefusal};
@@ -9,38 +9,48 @@ use hyper::{Request, Response, StatusCode};
 use super::origin::Origin;
 use super::port::Peer;
 
-/// Puts the client's `Principal` among the request's extensions.
+/// The `Retry-After` header of a login that can't be checked now.
+const RETRY_AFTER_SECONDS: &str = "1";
+
+/// Authenticates a request by its `Authorization` header or, without one, by the client's
+/// certificate. Stores the `Principal` in the request's extensions. A request that needs no login
+/// passes without a principal.
 ///
 /// # Errors
-/// The request is refused.
-pub(super) async fn log_in<B>(
-    logins: &HttpLogins,
+/// If the credentials are missing or wrong, or can't be checked now.
+pub(super) async fn log_in/*>authenticate_request*/<B>(
+    authenticator: &HttpLogins,
     peer: &Peer,
-    asked: &mut Request<B>,
+    request: &mut Request<B>,
 ) -> Result<(), HttpRefusal> {
-    let header = asked
+    let authorization = request
         .headers()
         .get(AUTHORIZATION)
         .map(HeaderValue::as_bytes);
-    if is_open(asked.uri().path(), header, peer.origin(asked.headers())) {
+    if is_open(request.uri().path(), authorization, peer.origin(request.headers())) {
         return Ok(());
     }
-    let principal = match (&peer.principal, header) {
-        (Some(certified), None) => certified.clone(),
-        _ => logins.authenticate(peer.address, header).await?,
+    let principal = match (&peer.principal, authorization) {
+        (Some(certificate_principal), None) => certificate_principal.clone(),
+        _ => authenticator.authenticate(peer.address, authorization).await?,
     };
-    asked.extensions_mut().insert(principal);
+    request.extensions_mut().insert(principal);
     Ok(())
 }
 
-/// A proxy on this machine may pass on somebody's login. That is judged as if it had come by itself.
-fn is_open(path: &str, header: Option<&[u8]>, origin: Origin) -> bool {
+/// Returns whether a request needs no login: a probe, or a scrape from loopback without
+/// credentials.
+///
+/// A proxy on this machine may forward a user's credentials. Such a scrape is authenticated as if
+/// the user had connected directly.
+fn is_open/*>is_exempt_from_login*/(path: &str, authorization: Option<&[u8]>, origin: Origin) -> bool {
     matches!(path, "/live" | "/ready")
-        || path == "/metrics" && origin == Origin::Loopback && header.is_none()
+        || path == "/metrics" && origin == Origin::Loopback && authorization.is_none()
 }
 
-pub(super) fn refused(refusal: HttpRefusal) -> Response<Full<Bytes>> {
-    let (status, text, name, value) = match refusal {
+/// Builds the 401, 429 or 503 response to a failed authentication.
+pub(super) fn refused/*>auth_error_response*/(error: HttpRefusal) -> Response<Full<Bytes>> {
+    let (status, text, header_name, header_value) = match error {
         HttpRefusal::Unauthorized => {
             let text = "log in with a user's name and password, or with a bearer token\n";
             (
@@ -54,13 +64,13 @@ pub(super) fn refused(refusal: HttpRefusal) -> Response<Full<Bytes>> {
             StatusCode::TOO_MANY_REQUESTS,
             "too many failed logins\n",
             RETRY_AFTER,
-            "1",
+            RETRY_AFTER_SECONDS,
         ),
         HttpRefusal::Unavailable => (
             StatusCode::SERVICE_UNAVAILABLE,
             "logins can't be checked yet: see /ready\n",
             RETRY_AFTER,
-            "1",
+            RETRY_AFTER_SECONDS,
         ),
     };
     let mut response = Response::new(Full::from(text));
@@ -70,6 +80,6 @@ pub(super) fn refused(refusal: HttpRefusal) -> Response<Full<Bytes>> {
         CONTENT_TYPE,
         HeaderValue::from_static("text/plain; charset=utf-8"),
     );
-    headers.insert(name, HeaderValue::from_static(value));
+    headers.insert(header_name, HeaderValue::from_static(header_value));
     response
 }

@@ -1,19 +1,19 @@
 //! The HTTP listener: liveness, readiness, metrics and the status page, on the housekeeping thread.
 //!
-//! Anyone may connect to it, so a connection has a deadline, and the oldest gives way to one too
-//! many: what asks whether the broker lives is answered under a flood too.
+//! Anyone may connect, so each connection has an idle timeout, and the oldest is closed when there
+//! are too many. A liveness probe therefore gets a response even during a flood of connections.
 //!
-//! Probes and metrics never touch a core: what they show is put on the [`Board`] by the node. So they
-//! are answered also while a core is stuck, and say so.
+//! Probes and metrics are served from the [`Board`], which the node updates, and not by a core. So
+//! they still respond while a core is stuck, and report that it is.
 
-mod board;
+mod board/*>state*/;
 mod guard;
 mod login;
 mod origin;
 mod page;
-mod pipe;
+mod pipe/*>stream_adapter*/;
 mod port;
-mod scrape;
+mod scrape/*>metrics_server*/;
 mod server;
 
 pub use board::Board;

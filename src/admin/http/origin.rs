@@ -1,12 +1,14 @@
-//! Whether a request without a login comes from somebody at this machine.
+//! Determines whether a request comes from a user of this machine, who may see more without a
+//! login.
 
 use std::net::IpAddr;
 
 use hyper::HeaderMap;
 use hyper::header::HOST;
 
-/// A proxy on this machine adds one of these to what it has got from elsewhere.
-const FORWARDED: [&str; 6] = [
+/// The headers that mark a request as forwarded. A proxy on this machine adds one of them to the
+/// requests that it receives from elsewhere.
+const FORWARDED/*>PROXY_HEADERS*/: [&str; 6] = [
     "forwarded",
     "via",
     "x-forwarded-for",
@@ -15,35 +17,41 @@ const FORWARDED: [&str; 6] = [
     "x-real-ip",
 ];
 
+/// Where an HTTP request comes from, according to its socket addresses and headers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Origin {
+pub(super) enum Origin/*>HttpOrigin*/ {
+    /// A client on this machine has connected directly, to `localhost` or an IP address.
     Loopback,
+    /// The client is on another machine, or a local proxy has forwarded the request.
     Network,
-    /// From loopback, for a name that is not loopback's. Another site may have pointed its name at 127.0.0.1, so that
-    /// its script can read this node through the browser of somebody at this machine (DNS rebinding).
-    ForeignName,
+    /// The request comes from loopback, but its `Host` is neither `localhost` nor an IP address.
+    /// Another site may have pointed its name at 127.0.0.1, so that its script can read this node
+    /// through a browser on this machine (DNS rebinding).
+    ForeignName/*>UntrustedHostName*/,
 }
 
-/// The two addresses of a connection.
+/// The IP addresses of both ends of a connection.
 #[derive(Clone, Copy)]
-pub(super) struct Ends {
+pub(super) struct Ends/*>ConnectionAddresses*/ {
     pub(super) peer: IpAddr,
     pub(super) local: IpAddr,
 }
 
 impl Origin {
-    pub(super) fn of(Ends { peer, local }: Ends, headers: &HeaderMap) -> Self {
+    /// Determines the origin of a request from its connection's addresses, its `Host` header and
+    /// any proxy headers.
+    pub(super) fn of/*>classify*/(Ends { peer, local }: Ends, headers: &HeaderMap) -> Self {
         if !peer.to_canonical().is_loopback() {
             return Self::Network;
         }
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-        // A script can set the headers of proxies too, so they excuse no name.
+        // Check the name before the proxy headers, because a script can set those headers too.
         if !host.is_some_and(is_beyond_dns) {
             return Self::ForeignName;
         }
         // The sidecar of a service mesh connects from loopback to the machine's own address.
-        let is_passed_on = !local.to_canonical().is_loopback();
-        if is_passed_on || FORWARDED.iter().any(|name| headers.contains_key(*name)) {
+        let is_from_sidecar = !local.to_canonical().is_loopback();
+        if is_from_sidecar || FORWARDED.iter().any(|name| headers.contains_key(*name)) {
             Self::Network
         } else {
             Self::Loopback
@@ -51,14 +59,15 @@ impl Origin {
     }
 }
 
-/// Whether nobody else decides where this host is: it is an address, or `localhost`.
-fn is_beyond_dns(authority: &str) -> bool {
+/// Returns whether the host of `host[:port]` is an IP address or `localhost`, which no DNS server
+/// can redirect.
+fn is_beyond_dns/*>is_ip_or_localhost*/(authority: &str) -> bool {
     let host = match authority.rsplit_once(':') {
         Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
         _ => authority,
     };
-    let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
-    host.eq_ignore_ascii_case("localhost") || bare.unwrap_or(host).parse::<IpAddr>().is_ok()
+    let unbracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    host.eq_ignore_ascii_case("localhost") || unbracketed.unwrap_or(host).parse::<IpAddr>().is_ok()
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
-//! A stream as hyper wants it. tokio-rustls would compute handshakes on the housekeeping thread, where a flood of them
-//! would delay `/live`.
+//! Adapts corelog's TLS stream to tokio's I/O traits, for hyper.
+//!
+//! tokio-rustls is not used because it would compute handshakes on the housekeeping thread, where a
+//! flood of them would delay `/live`.
 
 use std::io;
 use std::pin::Pin;
@@ -11,17 +13,25 @@ use corelog_rt::TokioSocket;
 use corelog_tls_stream::MaybeTls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// The size of the buffer for one receive from the socket.
 const RECEIVE_BYTES_MAX: usize = 8 << 10;
-/// The guard's deadline holds for each write.
+/// The most bytes that one write accepts. Each write must complete within the connection's idle
+/// timeout, so a large response is sent in chunks.
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
-type Running<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
+/// A receive or send that is in flight, if any.
+type Running/*>PendingIo*/<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
 
-pub(super) struct Pipe {
+/// Implements tokio's `AsyncRead` and `AsyncWrite` for a plain or TLS stream with owned buffers.
+pub(super) struct Pipe/*>StreamAdapter*/ {
     stream: MaybeTls<TokioSocket>,
+    /// Received bytes that the reader has not consumed yet.
     unread: BytesMut,
-    receiving: Running<(io::Result<usize>, BytesMut)>,
-    sending: Running<io::Result<()>>,
+    /// The receive in flight, which yields its result and its buffer.
+    receiving/*>pending_receive*/: Running<(io::Result<usize>, BytesMut)>,
+    /// The send in flight. The next write, flush or shutdown completes it.
+    sending/*>pending_send*/: Running<io::Result<()>>,
+    /// Whether the shutdown has started, so that TLS `close_notify` is sent only once.
     is_closing: bool,
 }
 
@@ -49,7 +59,8 @@ impl AsyncRead for Pipe {
                 Box::pin(this.stream.recv(BytesMut::with_capacity(RECEIVE_BYTES_MAX)))
             });
             let (received, bytes) = ready!(receiving.as_mut().poll(cx));
-            (this.receiving, this.unread) = (None, bytes);
+                        this.receiving = None;
+                        this.unread = bytes;
             received?;
         }
         let count = this.unread.len().min(buffer.remaining());
@@ -65,11 +76,12 @@ impl AsyncWrite for Pipe {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        // Only one send is in flight, so complete the previous one first.
         ready!(self.as_mut().poll_flush(cx))?;
-        let piece = &bytes[..bytes.len().min(WRITE_BYTES_MAX)];
-        let sending = self.stream.send(vec![Bytes::copy_from_slice(piece)]);
+        let chunk = &bytes[..bytes.len().min(WRITE_BYTES_MAX)];
+        let sending = self.stream.send(vec![Bytes::copy_from_slice(chunk)]);
         self.sending = Some(Box::pin(sending));
-        Poll::Ready(Ok(piece.len()))
+        Poll::Ready(Ok(chunk.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -81,7 +93,7 @@ impl AsyncWrite for Pipe {
         Poll::Ready(sent)
     }
 
-    /// The socket closes when this is dropped.
+    /// Flushes, and sends `close_notify` on a TLS stream. The socket itself closes on drop.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().poll_flush(cx))?;
         if !std::mem::replace(&mut self.is_closing, true)

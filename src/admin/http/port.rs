@@ -1,7 +1,7 @@
-//! Who is at the other end of an HTTP connection, and whether it is encrypted.
+//! Sets up HTTP connections: detects TLS, performs the handshake, and identifies the client.
 //!
-//! A port with TLS also answers plain requests, but only for `/live` and `/ready`. Probes have no trust store, and
-//! need no change when TLS is turned on.
+//! A port with TLS also serves plaintext requests, but only for `/live` and `/ready`. Probes have
+//! no trust store, and need no change when TLS is turned on.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,24 +23,26 @@ use tokio::net::{TcpListener, TcpStream};
 use super::origin::{Ends, Origin};
 use super::pipe::Pipe;
 
-/// Where HTTP is served.
-pub struct Port {
+/// A listening socket for HTTP, with its TLS and login options.
+pub struct Port/*>HttpPort*/ {
     pub listener: TcpListener,
     pub tls: Option<ListenerTls>,
-    /// A visitor needs no login while `User:ANONYMOUS` has an ACL on the cluster.
-    pub takes_anonymous: bool,
+    /// Whether a client may omit the login while `User:ANONYMOUS` has an ACL on the cluster.
+    pub takes_anonymous/*>allows_anonymous*/: bool,
 }
 
-/// The other end of a connection.
+/// The client of an HTTP connection.
 #[derive(Clone, Debug)]
-pub struct Peer {
+pub struct Peer/*>HttpPeer*/ {
     pub address: SocketAddr,
-    pub local: SocketAddr,
+    /// The address of this node to which the client has connected.
+    pub local/*>local_address*/: SocketAddr,
     pub is_tls: bool,
-    /// The name of its certificate.
+    /// The principal of the client's certificate, if it has presented one.
     pub principal: Option<Principal>,
-    /// Why it may only ask what probes ask.
-    restriction: Option<&'static str>,
+    /// Why the client may request only `/live` and `/ready`: it lacks TLS or a certificate. `None`
+    /// if it is not restricted.
+    restriction/*>probes_only_reason*/: Option<&'static str>,
 }
 
 impl From<TcpListener> for Port {
@@ -54,42 +56,45 @@ impl From<TcpListener> for Port {
 }
 
 impl Peer {
-    /// Where a request with these headers comes from.
+    /// Returns the origin of a request with these headers on this connection.
     pub(super) fn origin(&self, headers: &HeaderMap) -> Origin {
         let peer = self.address.ip();
         let local = self.local.ip();
         Origin::of(Ends { peer, local }, headers)
     }
 
-    /// Why this path is forbidden on this connection, whatever the request's credentials are.
-    pub(super) fn refusal(&self, path: &str) -> Option<&'static str> {
+    /// Returns why `path` is forbidden on this connection regardless of credentials, or `None` if
+    /// it is not.
+    pub(super) fn refusal/*>forbidden_reason*/(&self, path: &str) -> Option<&'static str> {
         self.restriction
             .filter(|_| !matches!(path, "/live" | "/ready"))
     }
 }
 
-/// The answer to a request that [`Peer::refusal`] refuses.
-pub(super) fn forbidden(why: &'static str) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from(why));
+/// Builds a 403 response with `reason` as its plain-text body.
+pub(super) fn forbidden/*>forbidden_response*/(reason: &'static str) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::from(reason));
     *response.status_mut() = StatusCode::FORBIDDEN;
-    let text = HeaderValue::from_static("text/plain; charset=utf-8");
-    response.headers_mut().insert(CONTENT_TYPE, text);
+    let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
 }
 
-/// Waits for the first byte, and shakes hands if the client starts to.
-pub(super) async fn open(
+/// Waits for the client's first byte, and performs a TLS handshake if the client starts one.
+/// Returns the stream and the client's identity.
+pub(super) async fn open/*>establish_connection*/(
     stream: TcpStream,
     tls: Option<ListenerTls>,
-    wait: Duration,
+    handshake_timeout: Duration,
 ) -> io::Result<(Pipe, Peer)> {
     let address = stream.peer_addr()?;
     let local = stream.local_addr()?;
     let sniffed = sniff(TokioSocket::new(stream, address)).await?;
     let accepted = match (&tls, sniffed.is_tls()) {
-        // A browser opens many connections, so these are no logins for the audit log. What they ask for is audited.
+        // A browser opens many connections, so their handshakes are not audited as logins. Their
+        // requests are audited.
         (Some(tls), true) => {
-            tls.accept_sniffed(&Housekeeping, sniffed, wait, &Audit::default())
+            tls.accept_sniffed(&Housekeeping, sniffed, handshake_timeout, &Audit::default())
                 .await
         }
         (None, true) => {
@@ -102,7 +107,7 @@ pub(super) async fn open(
         }),
     };
     let Accepted { stream, principal } = accepted.ok_or(io::ErrorKind::ConnectionAborted)?;
-    let restriction = match tls {
+    let probes_only_reason = match tls {
         Some(tls) if tls.takes_plaintext() && !stream.is_tls() => None,
         Some(_) if !stream.is_tls() => Some("this port has TLS: use https://\n"),
         Some(tls) if tls.requires_certificate() && principal.is_none() => {
@@ -115,7 +120,7 @@ pub(super) async fn open(
         local,
         is_tls: stream.is_tls(),
         principal,
-        restriction,
+        restriction: probes_only_reason,
     };
     Ok((Pipe::new(stream), peer))
 }

@@ -1,4 +1,4 @@
-//! The listener of `metrics.listen`: it answers `/metrics`, and nothing else.
+//! The listener of `metrics.listen`, which serves only `/metrics`.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -18,33 +18,35 @@ use tokio::net::TcpListener;
 use super::board::Board;
 use super::guard::Guard;
 
-/// Answers for ever. A connection that goes without a response for `wait` is closed.
-pub async fn serve_metrics(listener: TcpListener, board: Arc<Board>, wait: Duration) -> ! {
-    let mut guard = Guard::new(listener, wait);
+/// Serves `/metrics` forever, without TLS or logins. Closes a connection that goes without a
+/// response for `idle_timeout`.
+pub async fn serve_metrics(listener: TcpListener, state: Arc<Board>, idle_timeout: Duration) -> ! {
+    let mut acceptor = Guard::new(listener, idle_timeout);
     loop {
-        let stream = TokioIo::new(guard.accept().await);
-        let board = Arc::clone(&board);
+        let stream = TokioIo::new(acceptor.accept().await);
+        let state = Arc::clone(&state);
         tokio::spawn(async move {
-            let service = service_fn(|asked| ready(Ok::<_, Infallible>(answer(&board, &asked))));
-            let served = http1::Builder::new().serve_connection(stream, service);
-            if let Err(error) = served.await {
+            let service = service_fn(|request| ready(Ok::<_, Infallible>(answer(&state, &request))));
+            let connection = http1::Builder::new().serve_connection(stream, service);
+            if let Err(error) = connection.await {
                 tracing::debug!(%error, "a connection to the metrics port ended");
             }
         });
     }
 }
 
-fn answer(board: &Board, asked: &Request<Incoming>) -> Response<Full<Bytes>> {
-    let is_read = matches!(*asked.method(), Method::GET | Method::HEAD);
-    let (status, text) = match asked.uri().path() {
-        "/metrics" if is_read => (StatusCode::OK, board.metrics()),
-        "/metrics" => (StatusCode::METHOD_NOT_ALLOWED, "ask with GET\n".into()),
-        _ => (StatusCode::NOT_FOUND, "here is only /metrics\n".into()),
+/// Responds with the metrics to a GET or HEAD of `/metrics`, and with 404 or 405 to anything else.
+fn answer/*>handle_metrics_request*/(state: &Board, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    let (status, text) = match request.uri().path() {
+        "/metrics" if is_read => (StatusCode::OK, state.metrics()),
+        "/metrics" => (StatusCode::METHOD_NOT_ALLOWED, "use GET or HEAD\n".into()),
+        _ => (StatusCode::NOT_FOUND, "this port serves only /metrics\n".into()),
     };
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
-    let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    response.headers_mut().insert(CONTENT_TYPE, kind);
+    let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
     if status == StatusCode::METHOD_NOT_ALLOWED {
         let allowed = HeaderValue::from_static("GET, HEAD");
         response.headers_mut().insert(ALLOW, allowed);

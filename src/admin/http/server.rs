@@ -1,4 +1,4 @@
-//! Listens and answers.
+//! The HTTP server: accepts connections, then authenticates, authorizes and routes each request.
 
 use std::convert::Infallible;
 use std::io;
@@ -27,52 +27,55 @@ use super::page::{self, Visit};
 use super::port::{Peer, Port, forbidden, open};
 use crate::status::Refusal;
 
-/// Listens; [`serve`] answers.
+/// Binds the socket on which [`serve`] accepts connections.
 ///
 /// # Errors
-/// What listening says.
+/// If the address can't be bound.
 pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// Answers for ever: `/live` is 200 while this thread runs, `/ready` 200 while the broker serves
-/// and 503 with the reason otherwise, `/metrics` the figures, `/` the status page.
-/// A connection that goes without a
-/// response for `wait` is closed.
-pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> ! {
+/// Serves HTTP forever. Closes a connection that goes without a response for `idle_timeout`.
+///
+/// - `/live` is 200 while this thread runs.
+/// - `/ready` is 200 while the broker serves clients, and otherwise 503 with the reason.
+/// - `/metrics` has the metrics for Prometheus.
+/// - `/` is the status page.
+pub async fn serve(port: impl Into<Port>, state: Arc<Board>, idle_timeout: Duration) -> ! {
     let Port {
         listener,
         tls,
-        takes_anonymous,
+        takes_anonymous: allows_anonymous,
     } = port.into();
-    let mut guard = Guard::new(listener, wait);
+    let mut acceptor = Guard::new(listener, idle_timeout);
     loop {
-        let guarded = guard.accept().await;
-        let board = Arc::clone(&board);
+        let guarded = acceptor.accept().await;
+        let state = Arc::clone(&state);
         let tls = tls.clone();
         tokio::spawn(async move {
-            let Ok((stream, peer)) = guarded.open(|stream| open(stream, tls, wait)).await else {
+            let Ok((stream, peer)) = guarded.open(|stream| open(stream, tls, idle_timeout)).await else {
                 return;
             };
-            let board = &board;
+            let state = &state;
             let peer = &peer;
-            let service = service_fn(|mut asked: Request<Incoming>| async move {
-                if let Some(why) = peer.refusal(asked.uri().path()) {
-                    return Ok(forbidden(why));
+            let service = service_fn(|mut request: Request<Incoming>| async move {
+                if let Some(reason) = peer.refusal(request.uri().path()) {
+                    return Ok(forbidden(reason));
                 }
-                if let Some(logins) = board.logins()
-                    && let Err(refusal) = log_in(&logins, peer, &mut asked).await
+                if let Some(authenticator) = state.logins()
+                    && let Err(error) = log_in(&authenticator, peer, &mut request).await
                 {
-                    return if takes_anonymous && !asked.headers().contains_key(AUTHORIZATION) {
-                        route_anonymous(board, asked, peer).await
+                    // Wrong credentials never fall back to anonymous access.
+                    return if allows_anonymous && !request.headers().contains_key(AUTHORIZATION) {
+                        route_anonymous(state, request, peer).await
                     } else {
-                        Ok(refused(refusal))
+                        Ok(refused(error))
                     };
                 }
-                if let Err(refusal) = check_scrape(board, &asked, peer).await {
-                    return Ok(refused_scrape(&refusal));
+                if let Err(error) = check_scrape(state, &request, peer).await {
+                    return Ok(refused_scrape(&error));
                 }
-                route(board, asked, peer).await
+                route(state, request, peer).await
             });
             let served = http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
@@ -84,24 +87,28 @@ pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> 
     }
 }
 
-/// What the ACLs refuse is answered with a request to log in, or else a browser would never ask for a password.
+/// Serves a request without credentials as `User:ANONYMOUS`, if that user has an ACL on the
+/// cluster.
+///
+/// A denial becomes 401 instead of 403. Otherwise a browser would never prompt for a password.
 async fn route_anonymous(
-    board: &Board,
-    mut asked: Request<Incoming>,
+    state: &Board,
+    mut request: Request<Incoming>,
     peer: &Peer,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
-    match board.desk().expects_anonymous().await {
+    match state.desk().expects_anonymous().await {
         Ok(true) => {}
         Ok(false) => return Ok(refused(HttpRefusal::Unauthorized)),
         Err(_) => return Ok(refused(HttpRefusal::Unavailable)),
     }
-    // The page gets no principal, so that it keeps its rules for visitors without a login.
-    if asked.uri().path() == "/metrics" {
-        asked.extensions_mut().insert(Principal::anonymous());
+    // Only a scrape gets the principal. The status page must still apply its origin checks, which
+    // it skips for requests that have one.
+    if request.uri().path() == "/metrics" {
+        request.extensions_mut().insert(Principal::anonymous());
     }
-    let response = match check_scrape(board, &asked, peer).await {
-        Ok(()) => route(board, asked, peer).await?,
-        Err(refusal) => refused_scrape(&refusal),
+    let response = match check_scrape(state, &request, peer).await {
+        Ok(()) => route(state, request, peer).await?,
+        Err(error) => refused_scrape(&error),
     };
     Ok(match response.status() {
         StatusCode::FORBIDDEN => refused(HttpRefusal::Unauthorized),
@@ -109,18 +116,19 @@ async fn route_anonymous(
     })
 }
 
-/// A scraper that has logged in, or has needed a certificate to come from elsewhere, is judged by its ACLs.
-async fn check_scrape(
-    board: &Board,
-    asked: &Request<Incoming>,
+/// Checks the ACLs of a client that requests `/metrics` with a login, or with a certificate from
+/// beyond loopback. All other requests pass.
+async fn check_scrape/*>authorize_scrape*/(
+    state: &Board,
+    request: &Request<Incoming>,
     peer: &Peer,
 ) -> Result<(), Refusal> {
-    let certified = peer
+    let certificate_principal = peer
         .principal
         .as_ref()
-        .filter(|_| peer.origin(asked.headers()) != Origin::Loopback);
-    let principal = asked.extensions().get::<Principal>().or(certified);
-    let Some(principal) = principal.filter(|_| asked.uri().path() == "/metrics") else {
+        .filter(|_| peer.origin(request.headers()) != Origin::Loopback);
+    let principal = request.extensions().get::<Principal>().or(certificate_principal);
+    let Some(principal) = principal.filter(|_| request.uri().path() == "/metrics") else {
         return Ok(());
     };
     let viewer = Viewer {
@@ -128,62 +136,67 @@ async fn check_scrape(
         address: peer.address,
         is_node: false,
     };
-    board.desk().check_scrape(&viewer).await
+    state.desk().check_scrape(&viewer).await
 }
 
-fn refused_scrape(refusal: &Refusal) -> Response<Full<Bytes>> {
+/// Builds the response to a rejected scrape: 503 if the ACLs could not be checked, and otherwise
+/// 403.
+fn refused_scrape/*>scrape_error_response*/(error: &Refusal) -> Response<Full<Bytes>> {
     let mut response = forbidden("");
-    *response.body_mut() = Full::from(format!("{}\n", refusal.why()));
-    if matches!(refusal, Refusal::Unavailable(_)) {
+    *response.body_mut() = Full::from(format!("{}\n", error.why()));
+    if matches!(error, Refusal::Unavailable(_)) {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     response
 }
 
-async fn route(
-    board: &Board,
-    asked: Request<Incoming>,
+/// Passes an authenticated request to the status page, or else to the probes and metrics.
+async fn route/*>route_request*/(
+    state: &Board,
+    request: Request<Incoming>,
     peer: &Peer,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
-    let method = asked.method();
-    let uri = asked.uri();
-    let visit = Visit {
+    let method = request.method();
+    let uri = request.uri();
+    let page_request = Visit {
         uri,
-        origin: peer.origin(asked.headers()),
+        origin: peer.origin(request.headers()),
         peer: peer.address,
-        principal: asked.extensions().get().or(peer.principal.as_ref()),
+        principal: request.extensions().get().or(peer.principal.as_ref()),
     };
-    let page = match *method {
-        Method::GET | Method::HEAD => page::answer(board, &visit).await,
+    let page_response = match *method {
+        Method::GET | Method::HEAD => page::answer(state, &page_request).await,
         _ => None,
     };
-    Ok(page.unwrap_or_else(|| answer(board, method, uri.path())))
+    Ok(page_response.unwrap_or_else(|| answer(state, method, uri.path())))
 }
 
-fn answer(board: &Board, method: &Method, path: &str) -> Response<Full<Bytes>> {
-    const TEXT: &str = "text/plain; charset=utf-8";
-    const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
-    let (status, kind, text) = match path {
+/// Serves `/live`, `/ready` and `/metrics`. Any other path gets 404, and any method but GET and
+/// HEAD gets 405.
+fn answer/*>handle_probe_or_metrics*/(state: &Board, method: &Method, path: &str) -> Response<Full<Bytes>> {
+    const TEXT/*>PLAIN_TEXT*/: &str = "text/plain; charset=utf-8";
+    const METRICS/*>PROMETHEUS_TEXT*/: &str = "text/plain; version=0.0.4; charset=utf-8";
+    let (status, content_type, text) = match path {
         _ if !matches!(*method, Method::GET | Method::HEAD) => (
             StatusCode::METHOD_NOT_ALLOWED,
             TEXT,
-            "ask with GET\n".into(),
+            "use GET or HEAD\n".into(),
         ),
         "/live" => (StatusCode::OK, TEXT, "live\n".into()),
-        "/ready" => match board.unready() {
+        "/ready" => match state.unready() {
             None => (StatusCode::OK, TEXT, "ready\n".into()),
-            Some(why) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n")),
+            Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n")),
         },
-        "/metrics" => (StatusCode::OK, METRICS, board.metrics()),
+        "/metrics" => (StatusCode::OK, METRICS, state.metrics()),
         _ => {
-            let known = "here are / (the status page), /live, /ready and /metrics\n";
-            (StatusCode::NOT_FOUND, TEXT, known.into())
+            let message = "this port serves / (the status page), /live, /ready and /metrics\n";
+            (StatusCode::NOT_FOUND, TEXT, message.into())
         }
     };
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     if status == StatusCode::METHOD_NOT_ALLOWED {
         headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
     }
@@ -196,7 +209,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 
-    async fn ask(address: SocketAddr, path: &str) -> String {
+    async fn ask/*>get*/(address: SocketAddr, path: &str) -> String {
         send(address, "GET", path).await
     }
 
@@ -204,33 +217,33 @@ mod tests {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let request = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     #[tokio::test]
-    async fn tells_what_is_on_the_board() {
+    async fn tells_what_is_on_the_board/*>serves_the_published_state*/() {
         let listener = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let board = Arc::new(Board::new());
-        tokio::spawn(serve(listener, Arc::clone(&board), Duration::from_secs(60)));
+        let state = Arc::new(Board::new());
+        tokio::spawn(serve(listener, Arc::clone(&state), Duration::from_secs(60)));
         assert!(ask(address, "/live").await.starts_with("HTTP/1.1 200"));
         let unready = ask(address, "/ready").await;
         assert!(unready.starts_with("HTTP/1.1 503") && unready.ends_with("starting\n"));
-        board.set_unready(None);
+        state.set_unready(None);
         assert!(ask(address, "/ready").await.starts_with("HTTP/1.1 200"));
-        board.set_metrics("corelog_x 1\n".into());
+        state.set_metrics("corelog_x 1\n".into());
         assert!(ask(address, "/metrics").await.ends_with("corelog_x 1\n"));
-        // A body's length is told, and no body comes.
+        // HEAD reports the length of the body, and sends no body.
         let head = send(address, "HEAD", "/metrics").await;
-        let length = format!("content-length: {}\r\n", board.metrics().len());
+        let length = format!("content-length: {}\r\n", state.metrics().len());
         assert!(head.starts_with("HTTP/1.1 200") && head.contains(&length));
         assert!(head.ends_with("\r\n\r\n"));
         assert!(ask(address, "/else").await.starts_with("HTTP/1.1 404"));
         let posted = send(address, "POST", "/ready").await;
         assert!(posted.starts_with("HTTP/1.1 405") && posted.contains("allow: GET, HEAD\r\n"));
-        // With a query, as some probes ask.
+        // Some probes add a query string.
         assert!(ask(address, "/live?x=1").await.starts_with("HTTP/1.1 200"));
     }
 }

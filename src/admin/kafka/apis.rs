@@ -10,17 +10,20 @@ use corelog_front::{Needs, api_rows, handler};
 
 use super::{handlers, refusals};
 
-/// All of Kafka's APIs that a node serves.
+/// The table of all Kafka APIs that a node serves: those of clients and the administrative ones.
 pub static KAFKA_APIS: LazyLock<ApiTable> =
     LazyLock::new(|| ApiTable::with_client_apis(ADMIN_APIS));
 
-/// Makes the [`Api::start`] of a handler that reads the metadata, so the node catches up first.
+/// Builds the [`Api::start`] of a handler that reads the metadata. The node catches up with the
+/// controller before the handler runs.
 macro_rules! caught_up {
     ($handler:path) => {
         handler!($handler, after catch_up)
     };
 }
 
+/// The administrative APIs. Each row has the API's versions, memory estimate, handler and required
+/// ACLs. The function after `=>` builds the response if the ACLs deny the whole request.
 static ADMIN_APIS: &[Api] = api_rows! {
     DescribeGroups 0..=6, Estimate::Frames(8), handler!(handlers::describe_groups::handle),
         Needs::on_group(Describe);
@@ -108,8 +111,8 @@ static ADMIN_APIS: &[Api] = api_rows! {
         Needs::on_cluster(Describe).and_topic(DescribeConfigs) => refusals::mirror_pair;
 };
 
-/// Waits until this node has each change that any node has acknowledged. Without a controller, the
-/// node goes by what it has.
+/// Waits until this node has applied every metadata change that any node has acknowledged. Without
+/// a controller, the node continues with the metadata that it has.
 async fn catch_up(call: &Call) {
     call.context.broker.catch_up_metadata().await;
 }

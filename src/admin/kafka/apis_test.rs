@@ -1,11 +1,11 @@
-//! The table of APIs.
+//! Tests of the table of Kafka APIs.
 
 use corelog_front::{ApiId, api_name};
 
 use super::KAFKA_APIS;
 
-/// Number, first and last version of what clients are told.
-const PROMISED: [(i16, i16, i16); 69] = [
+/// The key, minimum version and maximum version of each API that ApiVersions must list.
+const PROMISED/*>ADVERTISED_VERSIONS*/: [(i16, i16, i16); 69] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -82,10 +82,10 @@ fn the_table_is_sorted_known_and_what_was_promised() {
     let table = KAFKA_APIS.rows();
     assert!(table.is_sorted_by(|a, b| a.key < b.key));
     for api in table {
-        let counted_as = api_name(ApiId::kafka(api.key.number()));
-        assert_eq!(counted_as, format!("{:?}", api.key));
-        let known = api.key.versions();
-        assert!(known.contains(api.versions.start()) && known.contains(api.versions.end()));
+        let metric_label = api_name(ApiId::kafka(api.key.number()));
+        assert_eq!(metric_label, format!("{:?}", api.key));
+        let codec_versions = api.key.versions();
+        assert!(codec_versions.contains(api.versions.start()) && codec_versions.contains(api.versions.end()));
     }
     let served: Vec<(i16, i16, i16)> = KAFKA_APIS
         .advertised()

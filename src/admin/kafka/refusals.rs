@@ -1,34 +1,39 @@
-//! The answers to requests that the ACLs deny as a whole, because they need an operation on the
-//! cluster. Each API has its own way to report that. These are Kafka's.
+//! Responses to requests that the ACLs deny as a whole, because the client lacks an operation on
+//! the cluster. Each API reports the denial in different fields, the same ones as in Kafka.
 
 use corelog_front::Reply;
 use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{self as wire, ErrorCode};
 
-const CODE: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-/// So many parts of a request get the reason in words. No budget counts the words.
-const REASONS_MAX: usize = 100;
+/// The error code of a request that lacks an ACL on the cluster.
+const DENIED_CODE: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+/// The number of items of a denied request that get an error message beside the code. It is bounded
+/// because no memory budget covers the messages.
+const REASONS_MAX/*>ERROR_MESSAGES_MAX*/: usize = 100;
 
-/// For each part of a request, in order.
-fn reasons(why: &str) -> impl Iterator<Item = Option<&str>> {
-    (0..).map(move |part| (part < REASONS_MAX).then_some(why))
+/// Yields the error message for each item of a request: `reason` for the first [`REASONS_MAX`], and
+/// then `None` forever.
+fn reasons/*>error_messages*/(reason: &str) -> impl Iterator<Item = Option<&str>> {
+    (0..).map(move |index| (index < REASONS_MAX).then_some(reason))
 }
 
-/// Refusals of APIs whose response has an error of its own, and for most of them a message.
-macro_rules! at_the_top {
+/// Defines the denials of APIs whose response has a top-level error code. A row ends with the name
+/// of the response's message field, if there is one.
+macro_rules! top_level_denials {
     ($($name:ident: $request:ident => $response:ident $($message:ident)?;)*) => {$(
-        pub(super) fn $name(call: &Call, _why: &str) -> Result<Reply, Malformed> {
+        /// Denies the request with a top-level authorization error.
+        pub(super) fn $name(call: &Call, _reason: &str) -> Result<Reply, Malformed> {
             wire::$request::decode(call.version, call.body())?;
             Ok(call.reply(&wire::$response {
-                error_code: CODE,
-                $($message: Some(_why),)?
+                error_code: DENIED_CODE,
+                $($message: Some(_reason),)?
                 ..Default::default()
             }))
         }
     )*};
 }
 
-at_the_top! {
+top_level_denials! {
     alter_mirror: AlterMirrorRequest => AlterMirrorResponse error_message;
     mirror_offsets: MirrorOffsetsRequest => MirrorOffsetsResponse;
     mirror_pair: MirrorPairRequest => MirrorPairResponse error_message;
@@ -43,11 +48,12 @@ at_the_top! {
     list_config_resources: ListConfigResourcesRequest => ListConfigResourcesResponse;
 }
 
-pub(super) fn create_acls(call: &Call, why: &str) -> Result<Reply, Malformed> {
+/// Denies a CreateAcls request, with an authorization error for each ACL.
+pub(super) fn create_acls(call: &Call, reason: &str) -> Result<Reply, Malformed> {
     let request = wire::CreateAclsRequest::decode(call.version, call.body())?;
-    let results = reasons(why).take(request.creations.len());
+    let results = reasons(reason).take(request.creations.len());
     let results = results.map(|error_message| wire::AclCreationResult {
-        error_code: CODE,
+        error_code: DENIED_CODE,
         error_message,
     });
     Ok(call.reply(&wire::CreateAclsResponse {
@@ -56,11 +62,12 @@ pub(super) fn create_acls(call: &Call, why: &str) -> Result<Reply, Malformed> {
     }))
 }
 
-pub(super) fn delete_acls(call: &Call, why: &str) -> Result<Reply, Malformed> {
+/// Denies a DeleteAcls request, with an authorization error for each filter.
+pub(super) fn delete_acls(call: &Call, reason: &str) -> Result<Reply, Malformed> {
     let request = wire::DeleteAclsRequest::decode(call.version, call.body())?;
-    let results = reasons(why).take(request.filters.len());
+    let results = reasons(reason).take(request.filters.len());
     let results = results.map(|error_message| wire::DeleteAclsFilterResult {
-        error_code: CODE,
+        error_code: DENIED_CODE,
         error_message,
         ..Default::default()
     });
@@ -70,36 +77,39 @@ pub(super) fn delete_acls(call: &Call, why: &str) -> Result<Reply, Malformed> {
     }))
 }
 
-pub(super) fn describe_users(call: &Call, why: &str) -> Result<Reply, Malformed> {
+/// Denies a DescribeUserScramCredentials request, with an authorization error at the top level and
+/// for each user.
+pub(super) fn describe_users(call: &Call, reason: &str) -> Result<Reply, Malformed> {
     let request = wire::DescribeUserScramCredentialsRequest::decode(call.version, call.body())?;
     let users = request.users.unwrap_or_default();
-    let results = users.iter().zip(reasons(why));
+    let results = users.iter().zip(reasons(reason));
     let results = results.map(
         |(user, error_message)| wire::DescribeUserScramCredentialsResult {
             user: user.name,
-            error_code: CODE,
+            error_code: DENIED_CODE,
             error_message,
             ..Default::default()
         },
     );
     Ok(call.reply(&wire::DescribeUserScramCredentialsResponse {
-        error_code: CODE,
-        error_message: Some(why),
+        error_code: DENIED_CODE,
+        error_message: Some(reason),
         results: results.collect(),
         ..Default::default()
     }))
 }
 
-pub(super) fn alter_users(call: &Call, why: &str) -> Result<Reply, Malformed> {
+/// Denies an AlterUserScramCredentials request, with an authorization error for each distinct user.
+pub(super) fn alter_users(call: &Call, reason: &str) -> Result<Reply, Malformed> {
     let request = wire::AlterUserScramCredentialsRequest::decode(call.version, call.body())?;
     let deleted = request.deletions.iter().map(|deletion| deletion.name);
-    let set = request.upsertions.iter().map(|upsertion| upsertion.name);
-    let users: std::collections::BTreeSet<&str> = deleted.chain(set).collect();
-    let results = users.into_iter().zip(reasons(why));
+    let upserted = request.upsertions.iter().map(|upsertion| upsertion.name);
+    let users: std::collections::BTreeSet<&str> = deleted.chain(upserted).collect();
+    let results = users.into_iter().zip(reasons(reason));
     let results = results.map(
         |(user, error_message)| wire::AlterUserScramCredentialsResult {
             user,
-            error_code: CODE,
+            error_code: DENIED_CODE,
             error_message,
         },
     );
@@ -109,11 +119,12 @@ pub(super) fn alter_users(call: &Call, why: &str) -> Result<Reply, Malformed> {
     }))
 }
 
-pub(super) fn alter_quotas(call: &Call, why: &str) -> Result<Reply, Malformed> {
+/// Denies an AlterClientQuotas request, with an authorization error for each entity.
+pub(super) fn alter_quotas(call: &Call, reason: &str) -> Result<Reply, Malformed> {
     let request = wire::AlterClientQuotasRequest::decode(call.version, call.body())?;
-    let entries = request.entries.iter().zip(reasons(why));
+    let entries = request.entries.iter().zip(reasons(reason));
     let entries = entries.map(|(entry, error_message)| wire::AlterClientQuotasResult {
-        error_code: CODE,
+        error_code: DENIED_CODE,
         error_message,
         entity: entry.entity,
     });
@@ -123,16 +134,18 @@ pub(super) fn alter_quotas(call: &Call, why: &str) -> Result<Reply, Malformed> {
     }))
 }
 
-pub(super) fn alter_reassignments(call: &Call, why: &str) -> Result<Reply, Malformed> {
+/// Denies an AlterPartitionReassignments request, with an authorization error at the top level and
+/// for each partition.
+pub(super) fn alter_reassignments(call: &Call, reason: &str) -> Result<Reply, Malformed> {
     let request = wire::AlterPartitionReassignmentsRequest::decode(call.version, call.body())?;
-    let mut reasons = reasons(why);
+    let mut reasons = reasons(reason);
     let responses = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut reasons);
         let partitions =
             partitions.map(
-                |(asked, error_message)| wire::ReassignablePartitionResponse {
-                    partition_index: asked.partition_index,
-                    error_code: CODE,
+                |(partition, error_message)| wire::ReassignablePartitionResponse {
+                    partition_index: partition.partition_index,
+                    error_code: DENIED_CODE,
                     error_message,
                 },
             );
@@ -142,24 +155,26 @@ pub(super) fn alter_reassignments(call: &Call, why: &str) -> Result<Reply, Malfo
         }
     });
     Ok(call.reply(&wire::AlterPartitionReassignmentsResponse {
-        error_code: CODE,
-        error_message: Some(why),
+        error_code: DENIED_CODE,
+        error_message: Some(reason),
         responses: responses.collect(),
         ..Default::default()
     }))
 }
 
-pub(super) fn elect_leaders(call: &Call, why: &str) -> Result<Reply, Malformed> {
+/// Denies an ElectLeaders request, with an authorization error at the top level and for each
+/// partition.
+pub(super) fn elect_leaders(call: &Call, reason: &str) -> Result<Reply, Malformed> {
     let request = wire::ElectLeadersRequest::decode(call.version, call.body())?;
     let topics = request.topic_partitions.unwrap_or_default();
-    let mut reasons = reasons(why);
+    let mut reasons = reasons(reason);
     let results = topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut reasons);
         let partitions =
             partitions.map(
                 |(partition_id, error_message)| wire::ElectLeadersPartitionResult {
                     partition_id,
-                    error_code: CODE,
+                    error_code: DENIED_CODE,
                     error_message,
                     ..Default::default()
                 },
@@ -170,17 +185,18 @@ pub(super) fn elect_leaders(call: &Call, why: &str) -> Result<Reply, Malformed> 
         }
     });
     Ok(call.reply(&wire::ElectLeadersResponse {
-        error_code: CODE,
+        error_code: DENIED_CODE,
         replica_election_results: results.collect(),
         ..Default::default()
     }))
 }
 
+/// Denies an AlterReplicaLogDirs request, with an authorization error for each partition.
 pub(super) fn alter_log_dirs(call: &Call, _: &str) -> Result<Reply, Malformed> {
     let request = wire::AlterReplicaLogDirsRequest::decode(call.version, call.body())?;
     let partition = |partition_index| wire::AlterReplicaLogDirPartitionResult {
         partition_index,
-        error_code: CODE,
+        error_code: DENIED_CODE,
     };
     let mut results = Vec::new();
     for dir in request.dirs.iter() {
@@ -199,11 +215,12 @@ pub(super) fn alter_log_dirs(call: &Call, _: &str) -> Result<Reply, Malformed> {
     }))
 }
 
+/// Denies a WriteTxnMarkers request, with an authorization error for each partition.
 pub(super) fn write_markers(call: &Call, _: &str) -> Result<Reply, Malformed> {
     let request = wire::WriteTxnMarkersRequest::decode(call.version, call.body())?;
     let partition = |partition_index| wire::WritableTxnMarkerPartitionResult {
         partition_index,
-        error_code: CODE,
+        error_code: DENIED_CODE,
     };
     let markers = request.markers.iter().map(|marker| {
         let topics = marker

@@ -1,4 +1,5 @@
-//! The node's status as an answer to DescribeCluster, which `corelog top` sends.
+//! Provides the cluster's status to the handler of DescribeCluster, through which `corelog top`
+//! requests it.
 
 use corelog_front::Viewer;
 use corelog_front::kafka::{Fault, StatusSource};
@@ -16,12 +17,12 @@ impl StatusSource for Desk {
         detail: Detail,
     ) -> BoxFuture<'a, Result<String, Fault>> {
         Box::pin(async move {
-            self.inquire(rt, viewer, detail).await.map_err(|refusal| {
-                let code = match refusal {
+            self.inquire(rt, viewer, detail).await.map_err(|error| {
+                let code = match error {
                     Refusal::Forbidden(_) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
                     _ => ErrorCode::UNKNOWN_SERVER_ERROR,
                 };
-                Fault::new(code, refusal.why())
+                Fault::new(code, error.why())
             })
         })
     }

@@ -1,4 +1,5 @@
-//! A viewer's quotas. It shares them with its principal's clients on this node, and has no client id.
+//! Applies client quotas to viewers of the status page. A viewer has no client id, and shares its
+//! quotas with its principal's clients on this node.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -14,14 +15,15 @@ use super::desk::Desk;
 use super::errand::Errand;
 use super::refusal::Refusal;
 
-/// A request with a longer wait is refused.
-const WAIT_MAX: Duration = Duration::from_secs(3);
-/// Stands for the work that cores and other nodes do for one request.
+/// The longest that a quota delays a request. A request that would wait longer is rejected.
+const WAIT_MAX/*>THROTTLE_TIME_MAX*/: Duration = Duration::from_secs(3);
+/// The fixed charge per request, which stands for the work of the cores and the other nodes.
 const REQUEST_OVERHEAD: Duration = Duration::from_micros(100);
 
 impl Desk {
-    /// Charges the request quota with the time for which a request holds this thread. Waiting is free, and a refusal is not.
-    pub(crate) async fn metered(
+    /// Runs `request` once the viewer's request quota allows, and charges the time for which it
+    /// occupies this thread. Time spent waiting is free, but a failed request is charged too.
+    pub(crate) async fn metered/*>with_request_quota*/(
         &self,
         viewer: &Viewer,
         request: impl Future<Output = Result<String, Refusal>>,
@@ -29,50 +31,51 @@ impl Desk {
         self.admit(viewer, QuotaKind::Request).await?;
         let (account, now) = self.account(viewer).await?;
         let mut request = pin!(request);
-        let began = Instant::now();
+        let request_start = Instant::now();
         account.charge_quietly(now, QuotaKind::Request, REQUEST_OVERHEAD.as_secs_f64());
-        // Each step is charged at once, because the viewer may leave before the answer.
+        // Charge after each poll, because the viewer may disconnect before the response.
         poll_fn(move |cx| {
-            let start = Instant::now();
+            let poll_start = Instant::now();
             let polled = request.as_mut().poll(cx);
-            let seconds = start.elapsed().as_secs_f64();
-            account.charge_quietly(now + began.elapsed(), QuotaKind::Request, seconds);
+            let seconds = poll_start.elapsed().as_secs_f64();
+            account.charge_quietly(now + request_start.elapsed(), QuotaKind::Request, seconds);
             polled
         })
         .await
     }
 
-    /// Waits until the viewer's present debt is paid.
-    pub(super) async fn admit(&self, viewer: &Viewer, kind: QuotaKind) -> Result<(), Refusal> {
-        let (account, debt) = self.check_debt(viewer, kind).await?;
-        if !debt.is_zero() {
-            account.note_wait(kind, debt);
-            sleep(debt).await;
+    /// Sleeps for the viewer's current throttle time. Fails at once if that exceeds [`WAIT_MAX`].
+    pub(super) async fn admit/*>wait_for_quota*/(&self, viewer: &Viewer, kind: QuotaKind) -> Result<(), Refusal> {
+        let (account, throttle_time) = self.check_debt(viewer, kind).await?;
+        if !throttle_time.is_zero() {
+            account.note_wait(kind, throttle_time);
+            sleep(throttle_time).await;
         }
         Ok(())
     }
 
-    /// Refuses a viewer whose debt is too large to wait for.
-    pub(super) async fn check_debt(
+    /// Returns the viewer's quota account and current throttle time. Fails if that time exceeds
+    /// [`WAIT_MAX`].
+    pub(super) async fn check_debt/*>check_quota*/(
         &self,
         viewer: &Viewer,
         kind: QuotaKind,
     ) -> Result<(Account, Duration), Refusal> {
         let (account, now) = self.account(viewer).await?;
-        let debt = account.debt(now, kind);
-        if debt > WAIT_MAX {
+        let throttle_time = account.debt(now, kind);
+        if throttle_time > WAIT_MAX {
             return Err(Refusal::Throttled(format!(
                 "{} has used up its quota {}: try again in {} s",
                 viewer.principal.as_str(),
                 kind.key(),
-                debt.as_secs()
+                throttle_time.as_secs()
             )));
         }
-        Ok((account, debt))
+        Ok((account, throttle_time))
     }
 
-    /// Says how long it takes until the amount is paid for.
-    pub(super) async fn charge(
+    /// Charges `amount` to one of the viewer's quotas, and returns the resulting throttle time.
+    pub(super) async fn charge/*>charge_quota*/(
         &self,
         viewer: &Viewer,
         kind: QuotaKind,
@@ -82,7 +85,9 @@ impl Desk {
         Ok(account.charge_quietly(now, kind, amount))
     }
 
-    async fn account(&self, viewer: &Viewer) -> Result<(Account, Monotonic), Refusal> {
+    /// Returns a quota account for the viewer's principal, and the current time on the clock that
+    /// quotas use.
+    async fn account/*>quota_account*/(&self, viewer: &Viewer) -> Result<(Account, Monotonic), Refusal> {
         let image = self.image().await?;
         let now = self.ask(Errand::Now).await?;
         let account = Account::default();

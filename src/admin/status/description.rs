@@ -1,24 +1,31 @@
-//! A group of any type, as its coordinator describes it.
+//! Describes a group of any type in one common form, for the status page.
+//!
+//! These types travel between nodes as JSON, so the names of their fields and variants are fixed.
 
 use std::time::Duration;
 
 use corelog_broker::Broker;
 use corelog_coordinator::groups::{Client, Reply, Request, Tasks, TopicPartitions, Topology};
-use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked, Result};
+use corelog_coordinator::{Error, Kind, Reply as CoordinatorReply, Request as CoordinatorRequest, Result};
 use corelog_wire::kafka::internal::ConsumerProtocolAssignment;
 use serde::{Deserialize, Serialize};
 
-/// Shorter than another node waits for this one.
-const ANSWER_MAX: Duration = Duration::from_millis(1_500);
+/// How long to wait for the group coordinator. This is shorter than another node waits for the
+/// response to its lookup.
+const ANSWER_MAX/*>COORDINATOR_TIMEOUT*/: Duration = Duration::from_millis(1_500);
 
+/// The outcome of looking for a group on one node.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
-pub(super) enum Coordination {
+pub(super) enum Coordination/*>GroupLookupOutcome*/ {
+    /// The node is not the group's coordinator.
     #[default]
     Elsewhere,
     NoSuchGroup,
+    /// The node coordinates the group, and this is its description.
     Here(Description),
 }
 
+/// The protocol by which a group's members coordinate.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum GroupType {
@@ -28,47 +35,56 @@ pub(super) enum GroupType {
     Streams,
 }
 
+/// The state and the members of a group of any type.
 #[derive(PartialEq, Serialize, Deserialize)]
-pub(super) struct Description {
+pub(super) struct Description/*>GroupSnapshot*/ {
     pub(super) kind: GroupType,
+    /// Kafka's name of the group's state, such as `Stable`.
     pub(super) state: String,
+    /// The name of the partition assignor. `None` for share and streams groups.
     pub(super) assignor: Option<String>,
     pub(super) members: Vec<Member>,
-    /// Where a share group has offsets, which other nodes may keep.
+    /// The partitions in which a share group has offsets, which other nodes may store. Empty for
+    /// other types.
     pub(super) begun: Partitions,
 }
 
+/// A member of a group, with its client and its assignment.
 #[derive(PartialEq, Serialize, Deserialize)]
-pub(super) struct Member {
+pub(super) struct Member/*>MemberSnapshot*/ {
     pub(super) id: String,
+    /// The `group.instance.id` of a static member.
     pub(super) instance_id: Option<String>,
     pub(super) client_id: String,
     pub(super) host: String,
-    /// None while a classic group rebalances, and if its members are no consumers.
+    /// The member's partitions. `None` if they are unknown: while a classic group rebalances, or if
+    /// its members are not consumers.
     pub(super) assigned: Option<Partitions>,
 }
 
-/// By the topic's name.
-type Partitions = Vec<(String, Vec<i32>)>;
+/// Partition indexes, grouped by topic name.
+type Partitions/*>PartitionsByTopic*/ = Vec<(String, Vec<i32>)>;
 
-/// Runs on a core. Unlike a client's request, it never creates the topic of the offsets.
-pub(super) async fn describe(broker: &Broker, id: &str) -> Result<Coordination> {
-    let Some(partition) = broker.find_coordinator_partition(Kind::Groups, id) else {
+/// Describes a group if this node is its coordinator. Runs on a core. Unlike a client's request,
+/// this never creates the offsets topic.
+pub(super) async fn describe/*>describe_local_group*/(broker: &Broker, group_id: &str) -> Result<Coordination> {
+    let Some(partition) = broker.find_coordinator_partition(Kind::Groups, group_id) else {
         return Ok(Coordination::NoSuchGroup);
     };
     if broker.leadership(partition).leader != Some(broker.node()) {
         return Ok(Coordination::Elsewhere);
     }
-    for request in [
+        // The group's type is unknown, so try each type until one finds the group.
+        for make_request in [
         Request::Describe,
         Request::DescribeConsumer,
         Request::DescribeShare,
         Request::DescribeStreams,
     ] {
-        let request = Asked::Group(request(id.to_owned()));
+        let request = CoordinatorRequest::Group(make_request(group_id.to_owned()));
         match broker.coordinate_at(partition, request, ANSWER_MAX).await {
-            Ok(Answer::Group(reply)) => return Ok(Coordination::Here(Description::of(reply))),
-            Ok(_) => unreachable!("a coordinator of groups answers about groups"),
+            Ok(CoordinatorReply::Group(reply)) => return Ok(Coordination::Here(Description::of(reply))),
+            Ok(_) => unreachable!("a group request gets a group reply"),
             Err(Error::GroupNotFound) => {}
             Err(error) => return Err(error),
         }
@@ -77,10 +93,12 @@ pub(super) async fn describe(broker: &Broker, id: &str) -> Result<Coordination> 
 }
 
 impl Description {
-    fn of(reply: Reply) -> Self {
+    /// Converts the coordinator's reply to any of the four describe requests. Panics on other
+    /// replies.
+    fn of/*>from_reply*/(reply: Reply) -> Self {
         let mut members = Vec::new();
         let mut begun = Vec::new();
-        let mut add = |id, instance_id, client: Client, assigned| {
+        let mut add_member = |id, instance_id, client: Client, assigned| {
             let host = client.host.trim_start_matches('/').to_owned();
             members.push(Member {
                 id,
@@ -92,16 +110,16 @@ impl Description {
         };
         let (kind, state, assignor) = match reply {
             Reply::Described(group) => {
-                let is_known = group.protocol_type == "consumer" && !group.protocol.is_empty();
-                for one in group.members {
-                    let assigned = decoded(&one.assignment).filter(|_| is_known);
-                    add(one.id, one.instance, one.client, assigned);
+                let has_consumer_assignments = group.protocol_type == "consumer" && !group.protocol.is_empty();
+                for member in group.members {
+                    let assigned = decoded(&member.assignment).filter(|_| has_consumer_assignments);
+                    add_member(member.id, member.instance, member.client, assigned);
                 }
                 (GroupType::Classic, group.state, Some(group.protocol))
             }
             Reply::DescribedConsumer(group) => {
-                for one in group.members {
-                    add(one.id, one.instance, one.client, Some(named(one.assigned)));
+                for member in group.members {
+                    add_member(member.id, member.instance, member.client, Some(named(member.assigned)));
                 }
                 (
                     GroupType::Consumer,
@@ -110,23 +128,23 @@ impl Description {
                 )
             }
             Reply::DescribedShare(group) => {
-                for one in group.members {
-                    add(one.id, None, one.client, Some(named(one.assigned)));
+                for member in group.members {
+                    add_member(member.id, None, member.client, Some(named(member.assigned)));
                 }
                 begun = named(group.begun);
                 (GroupType::Share, group.state, None)
             }
             Reply::DescribedStreams(group) => {
-                for one in group.members {
+                for member in group.members {
                     let assigned = group
                         .topology
                         .as_ref()
-                        .map(|all| inputs(all, &one.assigned));
-                    add(one.id, one.instance, one.client, assigned);
+                        .map(|topology| inputs(topology, &member.assigned));
+                    add_member(member.id, member.instance, member.client, assigned);
                 }
                 (GroupType::Streams, group.state, None)
             }
-            _ => unreachable!("a group is described"),
+            _ => unreachable!("a describe request gets a description"),
         };
         Self {
             kind,
@@ -138,7 +156,9 @@ impl Description {
     }
 }
 
-fn decoded(assignment: &[u8]) -> Option<Partitions> {
+/// Decodes a classic member's assignment in the consumer protocol. Returns `None` if it is
+/// malformed.
+fn decoded/*>decode_assignment*/(assignment: &[u8]) -> Option<Partitions> {
     if assignment.is_empty() {
         return Some(Vec::new());
     }
@@ -146,31 +166,33 @@ fn decoded(assignment: &[u8]) -> Option<Partitions> {
     let topics = assignment.assigned_partitions.iter();
     Some(
         topics
-            .map(|one| (one.topic.to_owned(), one.partitions.iter().collect()))
+            .map(|assigned| (assigned.topic.to_owned(), assigned.partitions.iter().collect()))
             .collect(),
     )
 }
 
-fn named(topics: Vec<TopicPartitions>) -> Partitions {
+/// Drops the topic ids of an assignment, and the deleted topics, whose names are empty.
+fn named/*>by_topic_name*/(topics: Vec<TopicPartitions>) -> Partitions {
     let existing = topics.into_iter().filter(|(_, name, _)| !name.is_empty());
     existing
         .map(|(_, name, partitions)| (name, partitions))
         .collect()
 }
 
-/// An active task reads the partition of its number in each input topic of its subtopology.
-fn inputs(topology: &Topology, tasks: &Tasks) -> Partitions {
-    let mut all = Vec::new();
-    for part in &topology.parts {
-        let own = tasks.active.iter().filter(|(id, _)| *id == part.id);
-        let partitions: Vec<i32> = own.map(|(_, partition)| *partition).collect();
-        let topics = part
+/// Returns the partitions that a streams member reads. An active task reads the partition with its
+/// number in each input topic of its subtopology.
+fn inputs/*>input_partitions*/(topology: &Topology, tasks: &Tasks) -> Partitions {
+    let mut assigned = Vec::new();
+    for subtopology in &topology.parts {
+        let active_tasks = tasks.active.iter().filter(|(id, _)| *id == subtopology.id);
+        let partitions: Vec<i32> = active_tasks.map(|(_, partition)| *partition).collect();
+        let topics = subtopology
             .sources
             .iter()
-            .chain(part.repartitions.iter().map(|topic| &topic.name));
-        all.extend(topics.map(|topic| (topic.clone(), partitions.clone())));
+            .chain(subtopology.repartitions.iter().map(|topic| &topic.name));
+        assigned.extend(topics.map(|topic| (topic.clone(), partitions.clone())));
     }
-    all
+    assigned
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Where the node leaves its figures, and where listeners ask for the status.
+//! The status service, to which the node publishes its stats and from which the listeners get the
+//! cluster's status.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -16,57 +17,71 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::sleep;
 
 use super::breakdown::{Breakdown, Breakdowns};
-use super::errand::Errands;
+use super::errand::{CoreRequestError, Errands};
 use super::permission::Permissions;
 use super::readers::Readers;
 use super::refusal::Refusal;
 use super::survey::Survey;
 
-/// Inquiries of cores that wait for the housekeeping thread.
-const INQUIRIES_MAX: usize = 64;
-/// How long a core waits for the housekeeping thread.
-const INQUIRY_MAX: Duration = Duration::from_secs(10);
-/// Reports are collected so often while nobody looks. When a node dies, its part of the history is at most this old.
-const COLLECT_EVERY: Duration = Duration::from_secs(30);
-/// Requests for partitions and records that are worked on at a time. Each may hold a large batch.
-const BROWSERS_MAX: usize = 2;
-/// Lookups that this node has under way at a time. Each holds an answer of every node.
-const LOOKUPS_MAX: usize = 8;
+/// The maximum number of status requests from cores that wait for the housekeeping thread.
+const INQUIRIES_MAX/*>QUEUED_STATUS_REQUESTS_MAX*/: usize = 64;
+/// How long a core waits for the housekeeping thread to return the status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the other nodes' reports are collected, even without a viewer. When a node dies, its
+/// part of the history is at most this old.
+const COLLECT_EVERY/*>REPORT_COLLECTION_INTERVAL*/: Duration = Duration::from_secs(30);
+/// The maximum number of requests for partitions or records in progress. Each may hold a large
+/// batch.
+const BROWSERS_MAX/*>CONCURRENT_BROWSES_MAX*/: usize = 2;
+/// The maximum number of lookups that this node has in flight. Each holds a response from every
+/// node.
+const LOOKUPS_MAX/*>CONCURRENT_LOOKUPS_MAX*/: usize = 8;
 
-/// One per node. Clones share it, on any thread.
+/// Serves the cluster's status, topics, groups and records to the status page and `corelog top`.
+///
+/// A node has one service. Clones share it, on any thread.
 #[derive(Clone, Default)]
-pub struct Desk(pub(super) Arc<Shared>);
+pub struct Desk/*>StatusService*/(pub(super) Arc<Shared>);
 
-pub(super) struct Shared {
-    attached: OnceLock<Attached>,
-    pub(super) errands: Errands,
-    pub(super) browsers: Semaphore,
-    pub(super) readers: Readers,
-    pub(super) lookups: Semaphore,
+/// The state that all clones of a [`Desk`] share.
+pub(super) struct Shared/*>StatusServiceState*/ {
+    /// The node's id, access control and quotas. Empty until [`Desk::attach`].
+    attached/*>broker_context*/: OnceLock<Attached>,
+    pub(super) errands/*>core_requests*/: Errands,
+    /// Bounds the concurrent requests for partitions and records.
+    pub(super) browsers/*>browse_permits*/: Semaphore,
+    pub(super) readers/*>audited_reads*/: Readers,
+    /// Bounds the concurrent lookups that this node sends to the others.
+    pub(super) lookups/*>lookup_permits*/: Semaphore,
     breakdowns: Mutex<Breakdowns>,
-    housekeeping: OnceLock<Handle>,
-    survey: Survey,
-    inquiries: mpsc::Sender<Inquiry>,
-    /// Until the housekeeping thread takes it.
-    inquired: Mutex<Option<mpsc::Receiver<Inquiry>>>,
+    /// The tokio runtime on which other nodes' lookups are handled. Empty until [`Desk::open`].
+    housekeeping/*>housekeeping_runtime*/: OnceLock<Handle>,
+    survey/*>collector*/: Survey,
+    /// Carries status requests from the cores to the housekeeping thread.
+    inquiries/*>request_sender*/: mpsc::Sender<Inquiry>,
+    /// The receiver of the cores' status requests, until the housekeeping thread takes it.
+    inquired/*>request_receiver*/: Mutex<Option<mpsc::Receiver<Inquiry>>>,
 }
 
-/// What is known once core 0 runs errands.
-pub(super) struct Attached {
-    pub(super) node: NodeId,
+/// The parts of the running broker that the status service gets when core 0 attaches.
+pub(super) struct Attached/*>BrokerContext*/ {
+    pub(super) node/*>local_node*/: NodeId,
     access: Access,
+    /// The quota usage of this node's clients, which viewers share.
     pub(super) ledger: Ledger,
 }
 
-struct Inquiry {
+/// A core's request to the housekeeping thread for the status, on behalf of a Kafka client.
+struct Inquiry/*>StatusRequest*/ {
     viewer: Viewer,
     detail: Detail,
-    answer: oneshot::Sender<Result<String, Refusal>>,
+    /// Receives the status as JSON.
+    answer/*>reply_to*/: oneshot::Sender<Result<String, Refusal>>,
 }
 
 impl Default for Shared {
     fn default() -> Self {
-        let (inquiries, inquired) = mpsc::channel(INQUIRIES_MAX);
+        let (request_sender, request_receiver) = mpsc::channel(INQUIRIES_MAX);
         Self {
             attached: OnceLock::new(),
             errands: Errands::default(),
@@ -76,20 +91,21 @@ impl Default for Shared {
             breakdowns: Mutex::default(),
             housekeeping: OnceLock::new(),
             survey: Survey::default(),
-            inquiries,
-            inquired: Mutex::new(Some(inquired)),
+            inquiries: request_sender,
+            inquired: Mutex::new(Some(request_receiver)),
         }
     }
 }
 
 impl fmt::Debug for Desk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Desk")
+        f.write_str("StatusService")
     }
 }
 
 impl Desk {
-    /// For core 0, once it has the metadata.
+    /// Connects the service to the broker: this core starts to execute the service's requests, and
+    /// to pass on other nodes' lookups. Call this on core 0, once it has the metadata.
     pub fn attach(&self, broker: &Broker, access: &Access, ledger: &Ledger) {
         self.0.attached.get_or_init(|| Attached {
             node: broker.node(),
@@ -97,31 +113,33 @@ impl Desk {
             ledger: ledger.clone(),
         });
         self.0.errands.run_on(broker);
-        let desk = self.clone();
-        broker.answer_lookups(move |question| {
-            let thread = desk.0.housekeeping.get();
-            let task = thread.map(|thread| thread.spawn(desk.clone().answer_lookup(question)));
+        let service = self.clone();
+        broker.answer_lookups(move |request| {
+            let runtime = service.0.housekeeping.get();
+            let task = runtime.map(|runtime| runtime.spawn(service.clone().answer_lookup(request)));
             Box::pin(async move { task?.await.ok() })
         });
     }
 
-    /// Starts its tasks on the housekeeping thread.
-    pub fn open(&self) {
-        let inquired = self.0.inquired.lock();
-        let Some(mut inquired) = inquired.unwrap_or_else(PoisonError::into_inner).take() else {
+    /// Spawns the tasks that serve the cores' status requests, refresh findings and collect
+    /// reports. Call this on the housekeeping thread. Further calls do nothing.
+    pub fn open/*>start*/(&self) {
+        let request_receiver = self.0.inquired.lock();
+        let Some(mut request_receiver) = request_receiver.unwrap_or_else(PoisonError::into_inner).take() else {
             return;
         };
         self.0.housekeeping.get_or_init(Handle::current);
-        let desk = self.clone();
+        let service = self.clone();
         tokio::spawn(async move {
             while let Some(Inquiry {
                 viewer,
                 detail,
-                answer,
-            }) = inquired.recv().await
+                answer: reply_to,
+            }) = request_receiver.recv().await
             {
-                if !answer.is_closed() {
-                    drop(answer.send(desk.status(&viewer, detail).await));
+                // Skip the work if the core has stopped waiting.
+                if !reply_to.is_closed() {
+                    drop(reply_to.send(service.status(&viewer, detail).await));
                 }
             }
         });
@@ -136,8 +154,8 @@ impl Desk {
         });
     }
 
-    /// What this node tells viewers and other nodes from now on.
-    pub fn set_report(&self, report: Report, cluster: &ClusterFigures) {
+    /// Publishes this node's latest report to viewers and to the other nodes.
+    pub fn set_report/*>publish_report*/(&self, report: Report, cluster: &ClusterFigures) {
         if cluster.nodes > 1 {
             self.0
                 .errands
@@ -146,10 +164,11 @@ impl Desk {
         self.0.survey.set_own(report);
     }
 
-    /// What a viewer may see of the status, as JSON. For the housekeeping thread.
-    pub(crate) async fn status(&self, viewer: &Viewer, detail: Detail) -> Result<String, Refusal> {
-        let surveyed = self.surveyed().await?;
-        let (status, image) = &*surveyed;
+    /// Returns the part of the cluster's status that the viewer's ACLs allow, as JSON. Runs on the
+    /// housekeeping thread.
+    pub(crate) async fn status/*>visible_status_json*/(&self, viewer: &Viewer, detail: Detail) -> Result<String, Refusal> {
+        let snapshot = self.surveyed().await?;
+        let (status, image) = &*snapshot;
         let permissions = self.permissions(image, viewer)?;
         permissions.describe_cluster("/api/status")?;
         let mut status = status.clone();
@@ -161,18 +180,20 @@ impl Desk {
             .to_json())
     }
 
-    /// The whole status, with the metadata by which it was made.
-    pub(super) async fn surveyed(&self) -> Result<Arc<(Status, Arc<Image>)>, Refusal> {
+    /// Returns the cluster's status, not filtered by ACLs, and the metadata image from which it was
+    /// built.
+    pub(super) async fn surveyed/*>status_snapshot*/(&self) -> Result<Arc<(Status, Arc<Image>)>, Refusal> {
         let node = self.attached()?.node;
-        let surveyed = self.0.survey.status(node, &self.0.errands).await;
-        surveyed.map_err(|why| Refusal::of_core(node, &why))
+        let snapshot = self.0.survey.status(node, &self.0.errands).await;
+        snapshot.map_err(|error| Refusal::of_core(node, error))
     }
 
-    /// Called once per interval.
+    /// Records the per-partition stats of the sampling interval that has just ended.
     pub fn add_breakdown(&self, latest: Breakdown) {
         self.breakdowns().add(latest);
     }
 
+    /// Locks the per-partition stats of the recent intervals.
     pub(super) fn breakdowns(&self) -> MutexGuard<'_, Breakdowns> {
         self.0
             .breakdowns
@@ -180,8 +201,9 @@ impl Desk {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether an ACL allows `User:ANONYMOUS` something on the cluster. One for `User:*` may be meant for those who log in.
-    pub(crate) async fn expects_anonymous(&self) -> Result<bool, Refusal> {
+    /// Returns whether an ACL allows `User:ANONYMOUS` any operation on the cluster. An ACL for
+    /// `User:*` doesn't count, because it may be meant for authenticated users.
+    pub(crate) async fn expects_anonymous/*>has_anonymous_acl*/(&self) -> Result<bool, Refusal> {
         self.attached()?;
         let anonymous = Principal::anonymous();
         let filter = AclFilter {
@@ -193,40 +215,44 @@ impl Desk {
         Ok(!self.image().await?.acls().matching(&filter).is_empty())
     }
 
-    /// Metrics name all topics, groups and clients.
-    pub(crate) async fn check_scrape(&self, viewer: &Viewer) -> Result<(), Refusal> {
+    /// Requires Describe on the cluster for `/metrics`, because metrics name all topics, groups and
+    /// clients.
+    pub(crate) async fn check_scrape/*>authorize_scrape*/(&self, viewer: &Viewer) -> Result<(), Refusal> {
         let image = self.image().await?;
         self.permissions(&image, viewer)?
             .describe_cluster("/metrics")
     }
 
-    /// As [`Desk::status`], for a core.
-    pub(crate) async fn inquire(
+    /// Has the housekeeping thread run [`Desk::status`], and waits for the JSON. Call this from a
+    /// core. Fails if the queue is full or the request times out.
+    pub(crate) async fn inquire/*>request_status*/(
         &self,
         rt: &Runtime,
         viewer: Viewer,
         detail: Detail,
     ) -> Result<String, Refusal> {
-        let (answer, answered) = oneshot::channel();
+        let (reply_to, reply) = oneshot::channel();
         let sent = self.0.inquiries.try_send(Inquiry {
             viewer,
             detail,
-            answer,
+            answer: reply_to,
         });
-        sent.map_err(|_| Refusal::unavailable("too many clients ask this node for the status"))?;
-        match corelog_rt::timeout(rt, INQUIRY_MAX, answered).await {
+        sent.map_err(|_| Refusal::unavailable("too many status requests wait on this node"))?;
+        match corelog_rt::timeout(rt, STATUS_TIMEOUT, reply).await {
             Ok(Ok(status)) => status,
             _ => Err(Refusal::Unavailable(format!(
-                "the status was not ready within {INQUIRY_MAX:?}"
+                "the status was not ready within {STATUS_TIMEOUT:?}"
             ))),
         }
     }
 
-    pub(super) fn attached(&self) -> Result<&Attached, Refusal> {
-        let attached = self.0.attached.get();
-        attached.ok_or_else(|| Refusal::unavailable("this node does not serve yet"))
+    /// Returns the node's id, access control and quotas. Fails until core 0 has attached.
+    pub(super) fn attached/*>broker_context*/(&self) -> Result<&Attached, Refusal> {
+        let context = self.0.attached.get();
+        context.ok_or_else(|| Refusal::unavailable(CoreRequestError::NotServing))
     }
 
+    /// Returns the checker of the viewer's ACLs in `image`.
     pub(super) fn permissions<'a>(
         &'a self,
         image: &'a Image,

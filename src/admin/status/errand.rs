@@ -1,5 +1,6 @@
-//! What the housekeeping thread has core 0 do, because only a core can ask the broker.
+//! Requests from the housekeeping thread to core 0. Only a core can call the broker.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -11,38 +12,72 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::description::{Coordination, describe};
 
-/// Errands that wait for core 0.
-const WAITING_MAX: usize = 256;
+/// The maximum number of requests that wait for core 0.
+const WAITING_MAX/*>QUEUED_REQUESTS_MAX*/: usize = 256;
 
-/// Each has the place of its answer. Dropped: the housekeeping thread gives up at its deadline.
-pub(super) enum Errand {
-    Publish(Bytes),
+/// A call of the broker that core 0 makes for the housekeeping thread, with the channel for its
+/// reply. If no reply comes, the housekeeping thread gives up at its deadline.
+pub(super) enum Errand/*>StatusCoreRequest*/ {
+    /// Sets the encoded report that other nodes get from this one.
+    Publish/*>PublishReport*/(Bytes),
+    /// Returns the current metadata image.
     Image(oneshot::Sender<Arc<Image>>),
-    /// By the clock that quotas use.
+    /// Returns the time on the clock that quotas use.
     Now(oneshot::Sender<Monotonic>),
-    Bulletins(oneshot::Sender<Vec<(NodeId, Bytes)>>),
+    /// Fetches the encoded reports of the other nodes.
+    Bulletins/*>PeerReports*/(oneshot::Sender<Vec<(NodeId, Bytes)>>),
+    /// Sends an encoded lookup to the other nodes, and returns their responses.
     Lookup(Bytes, oneshot::Sender<Vec<(NodeId, Bytes)>>),
-    Group(
+    /// Describes the group with this id, if this node coordinates it.
+    Group/*>DescribeGroup*/(
         String,
         oneshot::Sender<corelog_coordinator::Result<Coordination>>,
     ),
-    /// As far as core 0 has heard.
+    /// Returns the cluster's health, according to the updates that core 0 has received.
     Health(oneshot::Sender<ClusterHealth>),
+    /// Collects the health findings of all nodes.
     Findings(oneshot::Sender<Vec<Summary>>),
+    /// Returns a partition's leader and out-of-sync replicas.
     Replicas(PartitionKey, oneshot::Sender<Replicas>),
-    Offset(PartitionKey, OffsetQuery, oneshot::Sender<Result<Offset>>),
-    Read(PartitionKey, Offset, oneshot::Sender<Result<Bytes>>),
+    /// Looks up an offset at a partition's leader.
+    Offset/*>QueryOffset*/(PartitionKey, OffsetQuery, oneshot::Sender<Result<Offset>>),
+    /// Reads record batches from a partition's leader, starting at an offset.
+    Read/*>ReadBatches*/(PartitionKey, Offset, oneshot::Sender<Result<Bytes>>),
 }
 
-/// Of one partition.
-pub(super) struct Replicas {
+/// The leader and the out-of-sync replicas of one partition.
+pub(super) struct Replicas/*>ReplicaOverview*/ {
+    /// The leader, or `None` if the partition is offline.
     pub(super) leader: Option<NodeId>,
+    /// The nodes whose replicas lack records or are unreachable.
     pub(super) out_of_sync: Vec<NodeId>,
 }
 
-pub(super) struct Errands {
+/// Why a request to core 0 got no reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum CoreRequestError {
+    /// Core 0 has not started to execute requests.
+    NotServing,
+    /// Core 0 has dropped the request, because the node is stopping.
+    Stopping,
+    /// No reply arrived within this time.
+    TimedOut(Duration),
+}
+
+impl fmt::Display for CoreRequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotServing => f.write_str("this node is not serving yet"),
+            Self::Stopping => f.write_str("this node is stopping"),
+            Self::TimedOut(timeout) => write!(f, "no response within {timeout:?}"),
+        }
+    }
+}
+
+/// The bounded queue of requests from the housekeeping thread to core 0.
+pub(super) struct Errands/*>CoreRequestQueue*/ {
     sender: mpsc::Sender<Errand>,
-    /// Until core 0 takes it.
+    /// The receiving end, until core 0 takes it.
     receiver: Mutex<Option<mpsc::Receiver<Errand>>>,
 }
 
@@ -55,76 +90,83 @@ impl Default for Errands {
 }
 
 impl Errands {
-    /// Runs them on this core until it ends.
-    pub(super) fn run_on(&self, broker: &Broker) {
+    /// Spawns a task on the broker's core that executes queued requests concurrently, until the
+    /// core stops. Further calls do nothing.
+    pub(super) fn run_on/*>spawn_worker*/(&self, broker: &Broker) {
         let Some(mut receiver) = self.receiver().take() else {
             return;
         };
         let core = broker.clone();
         broker.runtime().spawn(async move {
-            while let Some(errand) = receiver.recv().await {
-                core.runtime().spawn(run(core.clone(), errand));
+            while let Some(request) = receiver.recv().await {
+                core.runtime().spawn(run(core.clone(), request));
             }
         });
     }
 
-    /// It is left out while core 0 hangs. The next one follows within a second.
-    pub(super) fn publish(&self, bulletin: Bytes) {
-        drop(self.sender.try_send(Errand::Publish(bulletin)));
+    /// Queues this node's encoded report for core 0, where other nodes fetch it. The report is
+    /// dropped if core 0 hangs and the queue is full. The next one follows within a second.
+    pub(super) fn publish/*>publish_report*/(&self, report: Bytes) {
+        drop(self.sender.try_send(Errand::Publish(report)));
     }
 
+    /// Sends core 0 the request that `make_request` builds around a reply channel, and waits for
+    /// the reply.
+    ///
     /// # Errors
-    /// A sentence that says why there is no answer.
-    pub(super) async fn ask<T>(
+    /// If the node is starting or stopping, or no reply arrives within `timeout`.
+    pub(super) async fn ask/*>call*/<T>(
         &self,
-        limit: Duration,
-        errand: impl FnOnce(oneshot::Sender<T>) -> Errand,
-    ) -> std::result::Result<T, String> {
-        if self.receiver().is_some() {
-            return Err("this node does not serve yet".to_owned());
-        }
-        let (answer, answered) = oneshot::channel();
-        let errand = errand(answer);
-        let asked = async {
-            self.sender.send(errand).await.ok()?;
-            answered.await.ok()
-        };
-        match tokio::time::timeout(limit, asked).await {
-            Ok(Some(answer)) => Ok(answer),
-            Ok(None) => Err("this node is stopping".to_owned()),
-            Err(_) => Err(format!("no answer has come within {limit:?}")),
-        }
+                timeout: Duration,
+                make_request: impl FnOnce(oneshot::Sender<T>) -> Errand,
+            ) -> std::result::Result<T, CoreRequestError> {
+                if self.receiver().is_some() {
+                    return Err(CoreRequestError::NotServing);
+                }
+                let (reply_to, reply) = oneshot::channel();
+                let request = make_request(reply_to);
+                let round_trip = async {
+                    self.sender.send(request).await.ok()?;
+                    reply.await.ok()
+                };
+                match tokio::time::timeout(timeout, round_trip).await {
+                    Ok(Some(reply)) => Ok(reply),
+                    Ok(None) => Err(CoreRequestError::Stopping),
+                    Err(_) => Err(CoreRequestError::TimedOut(timeout)),
+                }
     }
 
+    /// Locks the receiving end, which is `None` once core 0 has taken it.
     fn receiver(&self) -> std::sync::MutexGuard<'_, Option<mpsc::Receiver<Errand>>> {
         self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn run(broker: Broker, errand: Errand) {
-    match errand {
-        Errand::Publish(bulletin) => broker.set_bulletin(bulletin),
-        Errand::Image(to) => answer(to, broker.shared_image()),
-        Errand::Now(to) => answer(to, broker.runtime().now()),
-        Errand::Bulletins(to) => answer(to, broker.bulletins().await),
-        Errand::Lookup(question, to) => answer(to, broker.look_up(question).await),
-        Errand::Group(id, to) => answer(to, describe(&broker, &id).await),
-        Errand::Health(to) => answer(to, broker.health()),
-        Errand::Findings(to) => answer(to, broker.cluster_findings().await),
-        Errand::Replicas(key, to) => {
+/// Executes one request of the housekeeping thread on core 0, and sends its reply.
+async fn run/*>execute_request*/(broker: Broker, request: Errand) {
+    match request {
+        Errand::Publish(report) => broker.set_bulletin(report),
+        Errand::Image(reply_to) => answer(reply_to, broker.shared_image()),
+        Errand::Now(reply_to) => answer(reply_to, broker.runtime().now()),
+        Errand::Bulletins(reply_to) => answer(reply_to, broker.bulletins().await),
+        Errand::Lookup(lookup, reply_to) => answer(reply_to, broker.look_up(lookup).await),
+        Errand::Group(group_id, reply_to) => answer(reply_to, describe(&broker, &group_id).await),
+        Errand::Health(reply_to) => answer(reply_to, broker.health()),
+        Errand::Findings(reply_to) => answer(reply_to, broker.cluster_findings().await),
+        Errand::Replicas(key, reply_to) => {
             let missing = broker.missing(key).into_iter();
             let replicas = Replicas {
                 leader: broker.led_by(key),
-                out_of_sync: missing.map(|behind| behind.node).collect(),
+                out_of_sync: missing.map(|replica| replica.node).collect(),
             };
-            answer(to, replicas);
+            answer(reply_to, replicas);
         }
-        Errand::Offset(key, query, to) => answer(to, broker.offset_at_leader(key, query).await),
-        Errand::Read(key, offset, to) => answer(to, broker.read_at_leader(key, offset).await),
+        Errand::Offset(key, query, reply_to) => answer(reply_to, broker.offset_at_leader(key, query).await),
+        Errand::Read(key, offset, reply_to) => answer(reply_to, broker.read_at_leader(key, offset).await),
     }
 }
 
-fn answer<T>(to: oneshot::Sender<T>, value: T) {
-    // The asker may have given up.
-    drop(to.send(value));
+fn answer/*>send_reply*/<T>(reply_to: oneshot::Sender<T>, value: T) {
+    // The requester may have timed out.
+    drop(reply_to.send(value));
 }

@@ -1,4 +1,4 @@
-//! The list of all groups, and one group's members and partitions.
+//! Serves the status page's list of groups, and one group's members and partitions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,25 +18,26 @@ use super::survey::gaps;
 
 /// A partition in which a group has an offset or a member.
 #[derive(Default)]
-struct Row<'a> {
+struct Row/*>ConsumedPartitionRow*/<'a> {
     topic: &'a str,
     partition: i32,
     offsets: Offsets,
-    /// Indexes into the group's members.
-    readers: BTreeSet<usize>,
+    /// The members to which the partition is assigned, as indexes into the group's members.
+    readers/*>member_indexes*/: BTreeSet<usize>,
 }
 
 impl Desk {
-    pub(crate) async fn groups(&self, viewer: &Viewer, listing: Listing) -> Result<Value, Refusal> {
-        let surveyed = self.surveyed().await?;
-        let (status, image) = &*surveyed;
+    /// Serves `/api/groups`: one page of the groups that the viewer may describe, with their lags.
+    pub(crate) async fn groups/*>list_groups*/(&self, viewer: &Viewer, query: Listing) -> Result<Value, Refusal> {
+        let snapshot = self.surveyed().await?;
+        let (status, image) = &*snapshot;
         let permissions = self.permissions(image, viewer)?;
         permissions.describe_cluster("/api/groups")?;
         let visible = status
             .groups
             .iter()
             .filter(|group| permissions.may_describe(Resource::Group(&group.id)));
-        let mut page = listing.page(
+        let mut page = query.page(
             visible.collect::<Vec<&Group>>(),
             |group| &group.id,
             &[
@@ -48,35 +49,38 @@ impl Desk {
                 }),
             ],
             |&group| {
-                let mut shown = group.clone();
-                shown
+                let mut redacted = group.clone();
+                redacted
                     .topic
                     .take_if(|name| !permissions.may_describe(Resource::Topic(name)));
-                json!(shown)
+                json!(redacted)
             },
         )?;
         page["gaps"] = gaps(status, image.level()).into();
         Ok(page)
     }
 
-    /// `member` and `listing` choose among the partitions. Sums are over all that the viewer may describe.
-    pub(crate) async fn group(
+    /// Serves `/api/group`: a group's state, its members, and one page of its partitions.
+    ///
+    /// `member` and `query` filter only that page. The lag totals cover all partitions that the
+    /// viewer may describe.
+    pub(crate) async fn group/*>describe_group*/(
         &self,
         viewer: &Viewer,
         id: &str,
         member: Option<String>,
-        listing: Listing,
+        query: Listing,
     ) -> Result<Value, Refusal> {
         let image = self.image().await?;
         let permissions = self.permissions(&image, viewer)?;
         permissions.describe_group(id)?;
-        let gathered = self.look_up(&image, Lookup::Group(id.to_owned())).await?;
-        let (coordinator, group) = described(&gathered)?;
+        let responses = self.look_up(&image, Lookup::Group(id.to_owned())).await?;
+        let (coordinator, group) = described(&responses)?;
         if group.kind != GroupType::Classic {
-            let mut assigned = group.members.iter().flat_map(|one| &one.assigned).flatten();
+            let mut assigned = group.members.iter().flat_map(|member| &member.assigned).flatten();
             assigned.try_for_each(|(topic, _)| permissions.describe_assigned(topic))?;
         }
-        let mut rows = rows(&gathered, coordinator, group);
+        let mut rows = rows(&responses, coordinator, group);
         rows.retain(|row| {
             let topic = image.topic_named(row.topic);
             topic.is_some_and(|topic| topic.partition(PartitionIndex(row.partition)).is_some())
@@ -88,10 +92,10 @@ impl Desk {
             .reduce(Backlog::plus)
             .unwrap_or_default();
         let members = members(&group.members, &rows);
-        if let Some(id) = member {
-            rows.retain(|row| row.readers.iter().any(|at| group.members[*at].id == id));
+        if let Some(member_id) = member {
+            rows.retain(|row| row.readers.iter().any(|index| group.members[*index].id == member_id));
         }
-        let partitions = listing.page(
+        let partitions = query.page(
             rows,
             |row| row.topic,
             &[
@@ -105,7 +109,8 @@ impl Desk {
             ],
             |row| row.shown(&group.members),
         )?;
-        let gaps = gathered.gaps.iter().filter(|_| lag.lag_records.is_none());
+        // Nodes that didn't respond are mentioned only if the lag is unknown.
+        let gaps = responses.gaps.iter().filter(|_| lag.lag_records.is_none());
         Ok(json!({
             "type": group.kind,
             "state": group.state,
@@ -121,31 +126,36 @@ impl Desk {
     }
 }
 
-/// Silence never means that there is no such group.
-fn described(gathered: &Gathered) -> Result<(NodeId, &Description), Refusal> {
-    let mut why = vec!["the group's coordinator is not available"];
-    why.extend(gathered.gaps.iter().map(String::as_str));
-    let mut refusal = Refusal::Unavailable(why.join("; "));
-    for (node, found) in &gathered.found {
-        match &found.group {
+/// Returns the group's coordinator and its description, from the responses to a lookup.
+///
+/// The group counts as not found only if a node reports so. Missing responses make it unavailable.
+fn described/*>find_description*/(responses: &Gathered) -> Result<(NodeId, &Description), Refusal> {
+    let mut reasons = vec!["the group's coordinator is not available"];
+    reasons.extend(responses.gaps.iter().map(String::as_str));
+    let mut error = Refusal::Unavailable(reasons.join("; "));
+    for (node, response) in &responses.found {
+        match &response.group {
             Coordination::Here(group) => return Ok((*node, group)),
             Coordination::NoSuchGroup => {
-                refusal = Refusal::NotFound("there is no such group".to_owned())
+                error = Refusal::NotFound("there is no such group".to_owned())
             }
             Coordination::Elsewhere => {}
         }
     }
-    Err(refusal)
+    Err(error)
 }
 
-fn rows<'a>(gathered: &'a Gathered, coordinator: NodeId, group: &'a Description) -> Vec<Row<'a>> {
+/// Joins a group's offsets and its members' assignments into one row per partition, sorted by topic
+/// and index.
+fn rows/*>partition_rows*/<'a>(responses: &'a Gathered, coordinator: NodeId, group: &'a Description) -> Vec<Row<'a>> {
     let mut rows = BTreeMap::<(&str, i32), Row<'a>>::new();
-    // An earlier coordinator still has its last sample.
-    let nodes = gathered
+    // Use only the coordinator's offsets, because a former coordinator still has its last sample. A
+    // share group is the exception: its offsets are spread over the nodes.
+    let nodes = responses
         .found
         .iter()
         .filter(|(node, _)| **node == coordinator || group.kind == GroupType::Share);
-    for (topic, partitions) in nodes.flat_map(|(_, found)| &found.offsets) {
+    for (topic, partitions) in nodes.flat_map(|(_, response)| &response.offsets) {
         for (partition, offsets) in partitions {
             rows.entry((topic.as_str(), *partition))
                 .or_default()
@@ -153,14 +163,14 @@ fn rows<'a>(gathered: &'a Gathered, coordinator: NodeId, group: &'a Description)
         }
     }
     let members = group.members.iter().enumerate();
-    let assigned = members.filter_map(|(at, member)| Some((Some(at), member.assigned.as_ref()?)));
-    for (reader, topics) in assigned.chain([(None, &group.begun)]) {
+    let assigned = members.filter_map(|(index, member)| Some((Some(index), member.assigned.as_ref()?)));
+    for (member_index, topics) in assigned.chain([(None, &group.begun)]) {
         for (topic, partitions) in topics {
             for partition in partitions {
                 rows.entry((topic.as_str(), *partition))
                     .or_default()
                     .readers
-                    .extend(reader);
+                    .extend(member_index);
             }
         }
     }
@@ -173,21 +183,23 @@ fn rows<'a>(gathered: &'a Gathered, coordinator: NodeId, group: &'a Description)
     .collect()
 }
 
-/// The largest lag first.
-fn members(members: &[Member], rows: &[Row<'_>]) -> Vec<Value> {
-    let sums = members.iter().map(|member| match member.assigned {
+/// Returns up to [`UNPAGED_MAX`] members as JSON, each with its partition count and total lag,
+/// largest lag first.
+fn members/*>members_json*/(members: &[Member], rows: &[Row<'_>]) -> Vec<Value> {
+    let totals = members.iter().map(|member| match member.assigned {
         Some(_) => (member, Some(0_usize), Backlog::ZERO),
         None => (member, None, Backlog::default()),
     });
-    let mut sums = Vec::from_iter(sums);
+    let mut totals = Vec::from_iter(totals);
     for row in rows {
-        for reader in &row.readers {
-            let (_, count, lag) = &mut sums[*reader];
-            (*count, *lag) = (count.map(|count| count + 1), lag.plus(row.offsets.lag));
+        for member_index in &row.readers {
+            let (_, count, lag) = &mut totals[*member_index];
+                        *count = count.map(|count| count + 1);
+                        *lag = lag.plus(row.offsets.lag);
         }
     }
-    sums.sort_by_key(|(.., lag)| Reverse(lag.lag_records));
-    let shown = sums.iter().take(UNPAGED_MAX).map(|(member, count, lag)| {
+    totals.sort_by_key(|(.., lag)| Reverse(lag.lag_records));
+    let listed = totals.iter().take(UNPAGED_MAX).map(|(member, count, lag)| {
         json!({
             "id": member.id,
             "instance_id": member.instance_id,
@@ -198,17 +210,18 @@ fn members(members: &[Member], rows: &[Row<'_>]) -> Vec<Value> {
             "lag_seconds": lag.lag_seconds,
         })
     });
-    shown.collect()
+    listed.collect()
 }
 
 impl Row<'_> {
-    /// Offsets are strings, because JavaScript's numbers can't hold them all.
-    fn shown(&self, members: &[Member]) -> Value {
-        let member = self.readers.first().map(|at| &members[*at]);
+    /// Returns the row as JSON. Offsets are strings, because JavaScript's numbers can't represent
+    /// every 64-bit value.
+    fn shown/*>to_json*/(&self, members: &[Member]) -> Value {
+        let member = self.readers.first().map(|index| &members[*index]);
         json!({
             "topic": self.topic,
             "partition": self.partition,
-            "member": member.map(|one| json!({ "id": one.id, "client_id": one.client_id })),
+            "member": member.map(|member| json!({ "id": member.id, "client_id": member.client_id })),
             "member_count": self.readers.len(),
             "committed": self.offsets.committed.map(|offset| offset.to_string()),
             "end": self.offsets.end.map(|offset| offset.to_string()),
@@ -225,23 +238,23 @@ mod tests {
     #[test]
     fn a_share_member_has_the_lags_from_all_nodes_or_an_unknown_one() {
         let member = |id: &str, partitions: [i32; 2]| json!({ "id": id, "client_id": "c", "host": "h", "assigned": [["t", partitions]] });
-        let all = [member("a", [1, 2]), member("b", [0, 1])];
-        let group = json!({ "kind": "share", "state": "Stable", "members": all, "begun": [] });
+        let group_members = [member("a", [1, 2]), member("b", [0, 1])];
+        let group = json!({ "kind": "share", "state": "Stable", "members": group_members, "begun": [] });
         let offsets = json!({ "lag": { "lag_records": 5, "lag_seconds": 1 } });
-        let answers = [
+        let bodies = [
             json!({ "offsets": { "t": { "0": offsets } } }),
             json!({ "offsets": { "t": { "1": offsets } }, "group": { "Here": group } }),
         ];
-        let mut gathered = Gathered::default();
-        for (node, answer) in (1..).zip(answers) {
-            assert!(matches!(described(&gathered), Err(Refusal::Unavailable(_))));
-            gathered
+        let mut responses = Gathered::default();
+        for (node, body) in (1..).zip(bodies) {
+            assert!(matches!(described(&responses), Err(Refusal::Unavailable(_))));
+            responses
                 .found
-                .insert(NodeId(node), serde_json::from_value(answer).unwrap());
+                .insert(NodeId(node), serde_json::from_value(body).unwrap());
         }
-        let (node, group) = described(&gathered).unwrap();
-        let shown = members(&group.members, &rows(&gathered, node, group));
-        let lags = shown.iter().map(|one| [&one["id"], &one["lag_records"]]);
+        let (node, group) = described(&responses).unwrap();
+        let listed = members(&group.members, &rows(&responses, node, group));
+        let lags = listed.iter().map(|row| [&row["id"], &row["lag_records"]]);
         assert_eq!(json!(Vec::from_iter(lags)), json!([["b", 10], ["a", null]]));
     }
 }

@@ -1,12 +1,14 @@
-//! The part of a status that needs no figures: what the metadata and the health say.
+//! Builds the part of the status that comes from the metadata and the cluster's health, without any
+//! node's stats.
 
 use corelog_base::{NodeId, TimestampMs};
 use corelog_broker::{ClusterHealth, NodeHealth, Severity, Summary};
 use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, MoveReason, NodeState, is_internal};
 use corelog_metrics::{Finding, Move, Node, Status, Topic};
 
-pub(super) fn layout(
-    own: NodeId,
+/// Builds a status with the cluster's nodes, topics and reassignments. Its stats are still empty.
+pub(super) fn layout/*>topology_status*/(
+    local_node: NodeId,
     now: TimestampMs,
     image: &Image,
     health: &ClusterHealth,
@@ -18,12 +20,12 @@ pub(super) fn layout(
         replicas: topic.replication(),
         ..Topic::default()
     });
-    let moves = image.moves().map(|(topic, partition, moving)| Move {
+    let moves = image.moves().map(|(topic, partition, reassignment)| Move {
         topic: topic.name.clone(),
         partition: partition.index.0,
-        from: partition.replicas.iter().map(|one| one.node.0).collect(),
-        to: moving.target.iter().map(|one| one.node.0).collect(),
-        reason: match moving.reason {
+        from: partition.replicas.iter().map(|replica| replica.node.0).collect(),
+        to: reassignment.target.iter().map(|replica| replica.node.0).collect(),
+        reason: match reassignment.reason {
             MoveReason::Asked => "requested",
             MoveReason::Drain => "drain",
             MoveReason::Replicas => "replicas",
@@ -33,31 +35,33 @@ pub(super) fn layout(
     });
     Status {
         now_ms: now.0,
-        answered_by: own.0,
+        answered_by: local_node.0,
         cluster_id: image.cluster_id().map(|id| id.to_string()),
         is_upgrade_finalized: image.level() >= LEVEL_OF_SAFETY_RULES,
         partitions: health.partitions,
         offline: health.leaderless,
         under_replicated: health.under_replicated,
-        nodes: health.nodes.iter().map(|one| node(image, one)).collect(),
+        nodes: health.nodes.iter().map(|health| node(image, health)).collect(),
         topics: topics.collect(),
         moves: moves.collect(),
         ..Status::default()
     }
 }
 
-fn node(image: &Image, health: &NodeHealth) -> Node {
-    let known = &health.node;
+/// Builds a node's entry in the status, without its stats.
+fn node/*>node_status*/(image: &Image, health: &NodeHealth) -> Node {
+    let registration = &health.node;
     Node {
-        id: known.id.0,
-        address: if known.host.contains(':') {
-            format!("[{}]:{}", known.host, known.port)
+        id: registration.id.0,
+        // An IPv6 address needs brackets.
+        address: if registration.host.contains(':') {
+            format!("[{}]:{}", registration.host, registration.port)
         } else {
-            format!("{}:{}", known.host, known.port)
+            format!("{}:{}", registration.host, registration.port)
         },
-        rack: known.rack.clone(),
-        is_voter: image.voters().iter().any(|voter| voter.node == known.id),
-        is_draining: known.state != NodeState::Active,
+        rack: registration.rack.clone(),
+        is_voter: image.voters().iter().any(|voter| voter.node == registration.id),
+        is_draining: registration.state != NodeState::Active,
         is_reachable: health.is_reachable,
         since_ms: health.since.map(|since| since.0),
         leads: health.leads,
@@ -66,13 +70,14 @@ fn node(image: &Image, health: &NodeHealth) -> Node {
     }
 }
 
-pub(super) fn finding(summary: Summary) -> Finding {
-    let first = summary.partitions.into_iter().next();
+/// Converts a summary of health findings for the status, which names only the first partition.
+pub(super) fn finding/*>status_finding*/(summary: Summary) -> Finding {
+    let first_partition = summary.partitions.into_iter().next();
     Finding {
         kind: summary.kind,
         is_problem: summary.severity == Severity::Problem,
         node: summary.node.map(|node| node.0),
-        partition: first.map(|(topic, index)| (topic, index.0)),
+        partition: first_partition.map(|(topic, index)| (topic, index.0)),
         partition_count: summary.partition_count,
         message: summary.why,
         command: summary.command,

@@ -1,40 +1,49 @@
-//! Searches and sorts a list, and cuts one page out of it.
+//! Filters, sorts and pages the lists of the status page.
 
 use serde_json::{Value, json};
 
 use super::refusal::Refusal;
 
-/// Rows in one page.
-const ROWS_MAX: usize = 50;
-/// Rows of a list that has no pages.
-pub(super) const UNPAGED_MAX: usize = 1_000;
+const ROWS_MAX/*>PAGE_ROWS_MAX*/: usize = 50;
+/// The number of rows at which a list without pages is truncated.
+pub(super) const UNPAGED_MAX/*>UNPAGED_ROWS_MAX*/: usize = 1_000;
+/// The sort key that orders rows by name.
 const NAME: &str = "name";
 
-/// What a viewer wants of a list.
+/// The filter, sort order and page that a viewer requests of a list.
 #[derive(Default)]
-pub(crate) struct Listing {
-    /// A name must contain each of these words, in any case.
+pub(crate) struct Listing/*>ListQuery*/ {
+    /// Words that a row's name must all contain, ignoring case.
     pub(crate) search: String,
-    /// `name`, or the key of a figure. None is the first figure.
+    /// The sort key: `name`, or the key of a numeric column. `None` selects the first numeric
+    /// column.
     pub(crate) sort: Option<String>,
-    /// None is `ascending` for names, and `descending` for figures.
+    /// `ascending` or `descending`. By default, names ascend and numbers descend.
     pub(crate) order: Option<String>,
-    pub(crate) first: usize,
+    /// The index of the page's first row among the matching rows.
+    pub(crate) first/*>first_row*/: usize,
 }
 
-/// Its key, and its value in a row if that is known.
-pub(super) type Figure<T> = (&'static str, fn(&T) -> Option<i128>);
+/// A column by which a list can be sorted: its key, and a function that returns its value in a row,
+/// if known.
+pub(super) type Figure/*>NumericColumn*/<T> = (&'static str, fn(&T) -> Option<i128>);
 
 impl Listing {
-    /// Unknown figures come last in both orders. Equal ones go by name, so that rows stay in place.
-    pub(super) fn page<T>(
+    /// Filters and sorts `rows`, and returns the requested page as JSON.
+    ///
+    /// Unknown values come last in both orders. Ties are sorted by name, so that rows keep their
+    /// positions between refreshes.
+    ///
+    /// # Errors
+    /// If the sort key or the order is unknown.
+    pub(super) fn page/*>select_page*/<T>(
         &self,
         mut rows: Vec<T>,
         name: fn(&T) -> &str,
-        figures: &[Figure<T>],
-        shown: impl Fn(&T) -> Value,
+        columns: &[Figure<T>],
+        to_json: impl Fn(&T) -> Value,
     ) -> Result<Value, Refusal> {
-        let keys: Vec<&str> = figures.iter().map(|(key, _)| *key).chain([NAME]).collect();
+        let keys: Vec<&str> = columns.iter().map(|(key, _)| *key).chain([NAME]).collect();
         let sort = self.sort.as_deref().unwrap_or(keys[0]);
         if !keys.contains(&sort) {
             return Err(Refusal::Invalid(format!(
@@ -58,9 +67,9 @@ impl Listing {
             search.split_whitespace().all(|word| name.contains(word))
         });
         rows.sort_by(|a, b| name(a).cmp(name(b)));
-        match figures.iter().find(|(key, _)| *key == sort) {
-            Some((_, figure)) => {
-                rows.sort_by_key(|row| figure(row).map_or(i128::MAX, |value| sign * value))
+        match columns.iter().find(|(key, _)| *key == sort) {
+            Some((_, value_of)) => {
+                rows.sort_by_key(|row| value_of(row).map_or(i128::MAX, |value| sign * value))
             }
             None if sign < 0 => rows.reverse(),
             None => {}
@@ -69,7 +78,7 @@ impl Listing {
             .iter()
             .skip(self.first)
             .take(ROWS_MAX)
-            .map(shown)
+            .map(to_json)
             .collect();
         Ok(json!({
             "total": total,
@@ -87,17 +96,17 @@ impl Listing {
 mod tests {
     use super::*;
 
-    /// The size of the first topic is unknown.
+    /// Returns a page of 10,000 topics, of which the first has an unknown size.
     fn page(search: &str, sort: &str, order: Option<&str>, first: usize) -> Result<Value, Refusal> {
         let rows = (0..10_000).map(|n| (format!("Topic-{n:04}"), (n > 0).then_some(n / 2)));
         let rows: Vec<(String, Option<i128>)> = rows.collect();
-        let listing = Listing {
+        let query = Listing {
             search: search.into(),
             sort: Some(sort.into()),
             order: order.map(str::to_owned),
             first,
         };
-        listing.page(
+        query.page(
             rows,
             |row| &row.0,
             &[("size", |row| row.1)],

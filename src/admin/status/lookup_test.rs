@@ -1,4 +1,4 @@
-//! The JSON of lookups, as released versions wrote it.
+//! Checks the JSON of lookups against what released versions wrote.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +15,22 @@ fn sample<T: PartialEq + Serialize + DeserializeOwned + 'static>(name: &str, val
     Sample::new(name, value, |value| encode(value).to_vec(), decode)
 }
 
-fn questions() -> Vec<Sample> {
-    let questions = [
+fn questions/*>request_samples*/() -> Vec<Sample> {
+    let requests = [
         ("loads", Lookup::Loads([1; 16], 2..3)),
         ("readers", Lookup::Readers([4; 16])),
         ("group", Lookup::Group("group".into())),
     ];
     assert_each_variant!(
-        questions.iter().map(|(_, question)| question),
+        requests.iter().map(|(_, request)| request),
         [Lookup::Loads(..), Lookup::Readers(_), Lookup::Group(_)]
     );
-    let samples = questions.map(|(name, question)| sample(&format!("question/{name}"), question));
+    let samples = requests.map(|(name, request)| sample(&format!("question/{name}"), request));
     samples.into()
 }
 
-fn found(group: Coordination) -> Answer {
+/// Returns a response in which every field is set.
+fn found/*>full_response*/(group: Coordination) -> Answer {
     let load = Load {
         in_bytes: 1.5,
         in_records: 2.5,
@@ -53,7 +54,7 @@ fn found(group: Coordination) -> Answer {
     })
 }
 
-fn described(kind: GroupType) -> Coordination {
+fn described/*>coordinated_group*/(kind: GroupType) -> Coordination {
     Coordination::Here(Description {
         kind,
         state: "state".into(),
@@ -69,7 +70,7 @@ fn described(kind: GroupType) -> Coordination {
     })
 }
 
-fn answers() -> Vec<Sample> {
+fn answers/*>response_samples*/() -> Vec<Sample> {
     let groups = [
         ("elsewhere", Coordination::Elsewhere),
         ("no-such-group", Coordination::NoSuchGroup),
@@ -86,8 +87,8 @@ fn answers() -> Vec<Sample> {
             Coordination::Here(_)
         ]
     );
-    let answers = groups.map(|(name, group)| sample(&format!("answer/{name}"), found(group)));
-    let mut samples = Vec::from(answers);
+    let responses = groups.map(|(name, group)| sample(&format!("answer/{name}"), found(group)));
+    let mut samples = Vec::from(responses);
     samples.push(sample("answer/error", Answer::Err("why".into())));
     samples
 }

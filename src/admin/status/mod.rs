@@ -1,23 +1,26 @@
 //! The status of the cluster, for the status page and for Kafka's listener.
 //!
-//! All of its work is done on the housekeeping thread: the history, decoding and merging reports, decompressing records.
-//! Core 0 only runs errands, such as asking the other nodes. Start with `desk.rs`.
+//! The work is done outside the cores, from the housekeeping thread: keeping the history, decoding
+//! and merging reports, and decompressing records. Core 0 only executes the requests that need the
+//! broker, such as queries to other nodes.
+//!
+//! A *viewer* is a client of the status page or of `corelog top`. Start reading at [`Desk`].
 
-mod allowance;
+mod allowance/*>quotas*/;
 mod breakdown;
 mod browse;
-mod description;
-mod desk;
-mod errand;
+mod description/*>group_snapshot*/;
+mod desk/*>service*/;
+mod errand/*>core_requests*/;
 mod groups;
-mod layout;
+mod layout/*>topology*/;
 mod listing;
 mod lookup;
 mod permission;
-mod readers;
+mod readers/*>audited_reads*/;
 mod records;
-mod refusal;
-mod survey;
+mod refusal/*>error*/;
+mod survey/*>collector*/;
 mod topics;
 
 pub use breakdown::{Backlog, Breakdown, PartitionLag};

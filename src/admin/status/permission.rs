@@ -1,4 +1,5 @@
-//! What a viewer may see of the cluster.
+//! Checks the ACLs of viewers. The `may_` methods only filter what is shown. The `require_` methods
+//! fail the request, and write the denial to the audit log.
 
 use corelog_cluster::{AclOperation, CLUSTER_RESOURCE, Image, ResourceType};
 use corelog_front::{Access, Viewer};
@@ -14,23 +15,26 @@ const DESCRIBE_CLUSTER: Want<'static> = (
     CLUSTER_RESOURCE,
 );
 
-/// For one request.
-pub(super) struct Permissions<'a> {
+/// Checks one viewer's ACLs against one metadata image, for the duration of a request.
+pub(super) struct Permissions/*>ViewerPermissions*/<'a> {
     pub(super) access: &'a Access,
     pub(super) image: &'a Image,
     pub(super) viewer: &'a Viewer,
 }
 
 impl Permissions<'_> {
+    /// Returns whether the viewer has Describe on a topic or group. Audits nothing.
     pub(super) fn may_describe(&self, resource: Resource<'_>) -> bool {
-        let (kind, name) = match resource {
+        let (resource_type, name) = match resource {
             Resource::Topic(name) => (ResourceType::Topic, name),
             Resource::Group(name) => (ResourceType::Group, name),
         };
-        self.allows((AclOperation::Describe, kind, name))
+        self.allows((AclOperation::Describe, resource_type, name))
     }
 
-    pub(super) fn describe_cluster(&self, route: &'static str) -> Result<(), Refusal> {
+    /// Fails unless the viewer has Describe on the cluster. `route` is the URL path for the audit
+    /// log.
+    pub(super) fn describe_cluster/*>require_describe_cluster*/(&self, route: &'static str) -> Result<(), Refusal> {
         self.check(
             DESCRIBE_CLUSTER,
             route,
@@ -38,7 +42,8 @@ impl Permissions<'_> {
         )
     }
 
-    /// Rates and sizes need it, as DescribeLogDirs does.
+    /// Returns whether the viewer has Describe on the cluster. Rates and sizes require that, as
+    /// DescribeLogDirs does.
     pub(super) fn may_describe_cluster(&self) -> bool {
         self.allows(DESCRIBE_CLUSTER)
     }
@@ -47,43 +52,52 @@ impl Permissions<'_> {
         self.allows((AclOperation::DescribeConfigs, ResourceType::Topic, topic))
     }
 
-    pub(super) fn describe_group(&self, id: &str) -> Result<(), Refusal> {
-        let want = (AclOperation::Describe, ResourceType::Group, id);
-        self.check(want, "/api/group", "Describe on this group")
+    /// Fails unless the viewer has Describe on the group.
+    pub(super) fn describe_group/*>require_describe_group*/(&self, id: &str) -> Result<(), Refusal> {
+        let action = (AclOperation::Describe, ResourceType::Group, id);
+        self.check(action, "/api/group", "Describe on this group")
     }
 
-    /// As in Kafka, only a classic group is described to a viewer who may not describe its members' topics.
-    pub(super) fn describe_assigned(&self, topic: &str) -> Result<(), Refusal> {
-        let want = (AclOperation::Describe, ResourceType::Topic, topic);
-        self.check(want, "/api/group", "Describe on all topics of this group")
+    /// Fails unless the viewer has Describe on a topic that is assigned to a group's member. As in
+    /// Kafka, only a classic group can be described without that.
+    pub(super) fn describe_assigned/*>require_describe_assigned_topic*/(&self, topic: &str) -> Result<(), Refusal> {
+        let action = (AclOperation::Describe, ResourceType::Topic, topic);
+        self.check(action, "/api/group", "Describe on all topics of this group")
     }
 
-    /// A forbidden topic is refused whether it exists or not.
-    pub(super) fn describe_topic(&self, name: &str, route: &'static str) -> Result<(), Refusal> {
-        let want = (AclOperation::Describe, ResourceType::Topic, name);
-        self.check(want, route, "Describe on this topic")
+    /// Fails unless the viewer has Describe on the topic, whether or not the topic exists.
+    pub(super) fn describe_topic/*>require_describe_topic*/(&self, name: &str, route: &'static str) -> Result<(), Refusal> {
+        let action = (AclOperation::Describe, ResourceType::Topic, name);
+        self.check(action, route, "Describe on this topic")
     }
 
-    pub(super) fn read_topic(&self, name: &str, readers: &Readers) -> Result<(), Refusal> {
-        let want = (AclOperation::Read, ResourceType::Topic, name);
-        let is_granted = self.access.is_enforced() && self.allows(want);
-        if is_granted && !readers.is_first(self.viewer, name, wall()) {
+    /// Fails unless the viewer has Read on the topic. A read that the ACLs allow is audited too,
+    /// once per minute, viewer and topic.
+    pub(super) fn read_topic/*>require_read_topic*/(&self, name: &str, audited_reads: &Readers) -> Result<(), Refusal> {
+        let action = (AclOperation::Read, ResourceType::Topic, name);
+        let is_granted = self.access.is_enforced() && self.allows(action);
+        if is_granted && !audited_reads.is_first(self.viewer, name, wall()) {
             return Ok(());
         }
-        self.audited(want, "/api/records", "Read on this topic")
+        self.audited(action, "/api/records", "Read on this topic")
     }
 
-    /// Only a refusal is audited, because a page asks every few seconds.
-    fn check(&self, want: Want<'_>, route: &'static str, needed: &str) -> Result<(), Refusal> {
-        if self.allows(want) {
+    /// Fails unless the ACLs allow `action`. Only a denial is audited, because the page polls every
+    /// few seconds.
+    fn check/*>require*/(&self, action: Want<'_>, route: &'static str, required_acl: &str) -> Result<(), Refusal> {
+        if self.allows(action) {
             Ok(())
         } else {
-            self.audited(want, route, needed)
+            self.audited(action, route, required_acl)
         }
     }
 
-    fn audited(&self, want: Want<'_>, route: &'static str, needed: &str) -> Result<(), Refusal> {
-        let principal = self.viewer.principal.as_str(); let (operation, resource_type, name) = want; let action = corelog_front::Want::new(operation, resource_type, name);
+    /// Fails unless the ACLs allow `action`, and passes either outcome to the audit log.
+    /// `required_acl` describes the action for the error message.
+    fn audited/*>require_and_audit*/(&self, action: Want<'_>, route: &'static str, required_acl: &str) -> Result<(), Refusal> {
+        let principal = self.viewer.principal.as_str();
+        let (operation, resource_type, name) = action;
+        let action = corelog_front::Want::new(operation, resource_type, name);
         if self
             .access
             .demand(self.image, self.viewer, action, route, wall())
@@ -91,15 +105,18 @@ impl Permissions<'_> {
             Ok(())
         } else {
             Err(Refusal::Forbidden(format!(
-                "{principal} needs an ACL for {needed}"
+                "{principal} needs an ACL for {required_acl}"
             )))
         }
     }
 
-    fn allows(&self, (operation, kind, name): Want<'_>) -> bool {
-        self.access
-            .allows(self.image, self.viewer, operation, kind, name)
-    }
+        /// Returns whether the viewer's ACLs allow `action`. Audits nothing.
+        fn allows(&self, action: Want<'_>) -> bool {
+            let (operation, resource_type, name) = action;
+            self.access
+                .allows(self.image, self.viewer, operation, resource_type, name)
+        }
 }
 
-type Want<'a> = (AclOperation, ResourceType, &'a str);
+/// An operation, and the type and name of the resource on which it is requested.
+type Want/*>ViewerAction*/<'a> = (AclOperation, ResourceType, &'a str);

@@ -1,4 +1,5 @@
-//! Which reads of records the audit log already has. A tail or a search makes several requests per second.
+//! Deduplicates reads of records for the audit log. A tail or a search makes several requests per
+//! second.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,24 +9,29 @@ use corelog_base::{Principal, TimestampMs};
 use corelog_front::Viewer;
 
 const MINUTE_MS: i64 = 60_000;
-/// In one minute. Each request of a further reader is a line.
-const READERS_MAX: usize = 1024;
+/// The maximum number of readers remembered per minute. Every request of a further reader is
+/// audited.
+const READERS_MAX/*>TRACKED_READERS_MAX*/: usize = 1024;
 
+/// Tracks which viewers' reads of which topics were already audited in the current minute.
 #[derive(Default)]
-pub(super) struct Readers(Mutex<Minute>);
+pub(super) struct Readers/*>AuditedReads*/(Mutex<Minute>);
 
+/// The reads that were audited in one minute of the wall clock.
 #[derive(Default)]
-struct Minute {
-    number: i64,
+struct Minute/*>MinuteOfReads*/ {
+    number/*>minutes_since_epoch*/: i64,
+    /// The principal, client address and topic of each audited read.
     logged: BTreeSet<(Principal, IpAddr, String)>,
 }
 
 impl Readers {
-    /// Notes a read, and says whether it is this viewer's first of the topic in this minute of the clock.
-    pub(super) fn is_first(&self, viewer: &Viewer, topic: &str, now: TimestampMs) -> bool {
+    /// Records a read, and returns whether it is this viewer's first of the topic in the current
+    /// minute of the wall clock.
+    pub(super) fn is_first/*>is_first_in_minute*/(&self, viewer: &Viewer, topic: &str, now: TimestampMs) -> bool {
         let mut minute = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = now.0 / MINUTE_MS;
-        if std::mem::replace(&mut minute.number, number) != number {
+        let current_minute = now.0 / MINUTE_MS;
+        if std::mem::replace(&mut minute.number, current_minute) != current_minute {
             minute.logged.clear();
         }
         let reader = (

@@ -1,45 +1,52 @@
-//! Picks records out of batches, and cuts each to what a page can show.
+//! Selects records from batches, and truncates each to what the status page can show.
 
 use corelog_base::Offset;
 use corelog_record::{BatchHeader, Record, RecordIter, batches, section};
 use serde_json::{Value, json};
 
-/// Records in one answer.
-pub(super) const RECORDS_MAX: usize = 20;
-/// So much is shown of a key or a value, and of a header.
+/// The maximum number of records in one response.
+pub(super) const RECORDS_MAX/*>PAGE_RECORDS_MAX*/: usize = 20;
+/// The length at which a key or a value is truncated in a list of records.
 const FIELD_BYTES_MAX: usize = 4 << 10;
+/// The length at which the key or the value of a record header is truncated.
 const HEADER_BYTES_MAX: usize = 256;
+/// The maximum number of headers shown per record.
 const HEADERS_MAX: usize = 16;
-/// Of the key or value of a record that is asked for alone.
-const SINGLE_FIELD_BYTES_MAX: usize = 256 << 10;
-/// Of one batch.
+/// The length at which a key or a value is truncated when one record is requested by its offset.
+const SINGLE_FIELD_BYTES_MAX/*>SINGLE_RECORD_FIELD_BYTES_MAX*/: usize = 256 << 10;
+/// The maximum decompressed size of one batch. A scan skips larger batches.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
-/// A scan ends with the batch that takes it above so many decompressed bytes.
+/// The budget of decompressed bytes per scan. A scan ends after the batch that exhausts it.
 const SCANNED_BYTES_MAX: usize = 8 << 20;
 
-/// A record is picked if it meets all that is given.
+/// The conditions of a search for records. A record must meet all that are set.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Filter {
+pub(crate) struct Filter/*>RecordSearchFilter*/ {
+    /// The exact key that the record must have.
     pub(crate) key: Option<Vec<u8>>,
-    /// The key or the value contains it, in any case.
+    /// A text that the key or the value must contain, ignoring case.
     pub(crate) uppercase_text: Option<String>,
+    /// The offset of the only record to return.
     pub(crate) offset: Option<Offset>,
 }
 
 impl Filter {
-    fn picks(&self, record: &Record<'_>) -> bool {
+    /// Returns whether the record meets all conditions.
+    fn picks/*>matches*/(&self, record: &Record<'_>) -> bool {
         // Binary formats such as Avro have text between their other bytes.
         let has_text = |text: &str| {
             let fields = [record.key, record.value].into_iter().flatten();
             let mut runs = fields.flat_map(<[u8]>::utf8_chunks);
-            let has = |run: &str| run.to_uppercase().contains(text);
-            runs.any(|run| has(run.valid()) || unescaped(run.valid()).is_some_and(|run| has(&run)))
+            let contains = |run: &str| run.to_uppercase().contains(text);
+            runs.any(|run| contains(run.valid()) || unescaped(run.valid()).is_some_and(|run| contains(&run)))
         };
         self.offset.is_none_or(|offset| offset == record.offset)
             && (self.key.is_none() || self.key.as_deref() == record.key)
             && self.uppercase_text.as_deref().is_none_or(has_text)
     }
 
+    /// Returns the length at which keys and values are truncated, which is larger for a single
+    /// record.
     fn field_bytes_max(&self) -> usize {
         match self.offset {
             Some(_) => SINGLE_FIELD_BYTES_MAX,
@@ -48,22 +55,26 @@ impl Filter {
     }
 }
 
-/// Some writers of JSON escape every letter beyond ASCII. None for any other text.
-fn unescaped(text: &str) -> Option<String> {
+/// Re-encodes a JSON text without its Unicode escapes, which some writers use for every letter
+/// beyond ASCII. Returns `None` if the text has no such escape, is too long, or is not JSON.
+fn unescaped/*>unescape_json*/(text: &str) -> Option<String> {
     let is_escaped = text.len() <= SINGLE_FIELD_BYTES_MAX && text.contains("\\u");
     let value: Value = serde_json::from_str(is_escaped.then_some(text)?).ok()?;
     Some(value.to_string())
 }
 
-/// A walk through one partition.
-pub(super) struct Scan {
+/// The progress and the results of a search through one partition's records.
+pub(super) struct Scan/*>RecordScan*/ {
     filter: Filter,
-    /// The first offset that was not looked at.
-    pub(super) next: Offset,
-    pub(super) found: Vec<Value>,
-    /// A sentence for each batch that could not be read.
+    /// The first offset that has not been examined.
+    pub(super) next/*>next_offset*/: Offset,
+    /// The matching records, as JSON.
+    pub(super) found/*>matches*/: Vec<Value>,
+    /// A message for each batch that could not be read.
     pub(super) skipped: Vec<String>,
+    /// The number of records that were compared with the filter.
     pub(super) scanned_records: u64,
+    /// The decompressed bytes that count against [`SCANNED_BYTES_MAX`].
     scanned_bytes: usize,
 }
 
@@ -79,14 +90,17 @@ impl Scan {
         }
     }
 
+    /// Returns whether the scan must stop: it has a full page, has spent its byte budget, or has
+    /// passed the one requested offset.
     pub(super) fn is_full(&self) -> bool {
         self.found.len() >= RECORDS_MAX
             || self.scanned_bytes >= SCANNED_BYTES_MAX
-            || self.filter.offset.is_some_and(|only| self.next > only)
+            || self.filter.offset.is_some_and(|offset| self.next > offset)
     }
 
-    /// Takes whole batches, the first of which has `next`.
-    pub(super) fn take(&mut self, bytes: &[u8]) {
+    /// Searches complete batches until the scan is full. The first batch must contain the scan's
+    /// next offset.
+    pub(super) fn take/*>scan_batches*/(&mut self, bytes: &[u8]) {
         for (header, batch) in batches(bytes).map_while(Result::ok) {
             if self.is_full() {
                 return;
@@ -96,16 +110,19 @@ impl Scan {
                 let last = header.last_offset();
                 self.skipped
                     .push(format!("offsets {first} to {last} are not shown: {error}"));
-                // It may have been decompressed up to the limit.
+                // The batch may have been decompressed up to the limit before it failed.
                 self.scanned_bytes += DECOMPRESSED_BYTES_MAX;
             }
+            // A full page may end inside the batch, and the next request must resume there.
             if self.found.len() < RECORDS_MAX {
                 self.next = self.next.max(header.next_offset());
             }
         }
     }
 
-    fn take_batch(
+    /// Decompresses one batch, and collects its matching records until the page is full. Skips
+    /// control batches.
+    fn take_batch/*>scan_batch*/(
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
@@ -135,14 +152,15 @@ impl Scan {
     }
 }
 
-fn shown(record: &Record<'_>, field_bytes_max: usize) -> Value {
+/// Returns a record as JSON, with its key and value truncated to `field_bytes_max`.
+fn shown/*>record_json*/(record: &Record<'_>, field_bytes_max: usize) -> Value {
     let headers = record.headers().take(HEADERS_MAX).map(|header| {
         let key = Some(header.key);
         let value = header.value;
         json!({ "key": field(key, HEADER_BYTES_MAX), "value": field(value, HEADER_BYTES_MAX) })
     });
     json!({
-        // JavaScript's numbers lose the last digits of large ones.
+        // A string, because JavaScript's numbers lose the last digits of large offsets.
         "offset": record.offset.to_string(),
         "timestamp_ms": record.timestamp.0,
         "key": field(record.key, field_bytes_max),
@@ -152,41 +170,42 @@ fn shown(record: &Record<'_>, field_bytes_max: usize) -> Value {
     })
 }
 
-/// The first bytes: as `text` if they are UTF-8 without control characters other than white space and colour codes,
-/// and else as `hex`.
-fn field(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
+/// Returns the first `bytes_max` bytes of a key or a value as JSON. They are `text` if they are
+/// UTF-8 without control characters other than white space and colour codes, and otherwise `hex`.
+fn field/*>field_json*/(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
     let Some(bytes) = bytes else {
         return Value::Null;
     };
-    let is_cut = bytes.len() > bytes_max;
-    let first = &bytes[..bytes.len().min(bytes_max)];
-    let text = match str::from_utf8(first) {
-        // The cut has split the last character.
-        Err(error) if is_cut && error.error_len().is_none() => {
-            str::from_utf8(&first[..error.valid_up_to()]).ok()
+    let is_truncated = bytes.len() > bytes_max;
+    let prefix = &bytes[..bytes.len().min(bytes_max)];
+    let text = match str::from_utf8(prefix) {
+        // The truncation has split the last character.
+        Err(error) if is_truncated && error.error_len().is_none() => {
+            str::from_utf8(&prefix[..error.valid_up_to()]).ok()
         }
         text => text.ok(),
     };
     let is_plain = |c: char| !c.is_control() || matches!(c, '\n' | '\r' | '\t' | '\x1b');
     let is_text = |text: &&str| {
-        // The last code may go on beyond the cut.
+        // Check escapes in the full bytes, because the last code may extend beyond the prefix.
         let mut escapes = text.match_indices('\x1b');
-        text.chars().all(is_plain) && escapes.all(|(at, _)| is_colour_code(&bytes[at..]))
+        text.chars().all(is_plain) && escapes.all(|(position, _)| is_colour_code(&bytes[position..]))
     };
     match text.filter(is_text) {
-        Some(text) => json!({ "text": text, "bytes": bytes.len(), "is_cut": is_cut }),
+        Some(text) => json!({ "text": text, "bytes": bytes.len(), "is_cut": is_truncated }),
         None => {
-            let hex: Vec<String> = first.iter().map(|byte| format!("{byte:02x}")).collect();
-            json!({ "hex": hex.join(" "), "bytes": bytes.len(), "is_cut": is_cut })
+            let hex: Vec<String> = prefix.iter().map(|byte| format!("{byte:02x}")).collect();
+            json!({ "hex": hex.join(" "), "bytes": bytes.len(), "is_cut": is_truncated })
         }
     }
 }
 
-/// Whether the bytes start with a terminal's code for a colour, or for erasing the rest of the line, which `grep` adds.
+/// Returns whether the bytes start with a terminal's escape code for a colour, or for erasing the
+/// rest of the line, which `grep` adds.
 fn is_colour_code(bytes: &[u8]) -> bool {
     let rest = bytes.strip_prefix(b"\x1b[").unwrap_or_default();
-    let last = rest.iter().find(|byte| !matches!(byte, b'0'..=b';'));
-    matches!(last, Some(b'm' | b'K'))
+    let final_byte = rest.iter().find(|byte| !matches!(byte, b'0'..=b';'));
+    matches!(final_byte, Some(b'm' | b'K'))
 }
 
 #[cfg(test)]
@@ -196,7 +215,7 @@ mod tests {
 
     use super::*;
 
-    /// Keys are `k0`, `k1` and `k2` in turn.
+    /// Builds a compressed batch whose keys cycle through `k0`, `k1` and `k2`.
     fn batch(count: usize, value: &[u8]) -> Vec<u8> {
         let mut builder = BatchBuilder::new(Codec::Lz4);
         for number in 0..count {
@@ -268,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_single_record_is_longer_and_no_other_takes_its_place() {
-        let found = |start| {
+        let scan_from = |start| {
             let filter = Filter {
                 offset: Some(Offset(1)),
                 ..Filter::default()
@@ -278,10 +297,10 @@ mod tests {
             assert!(scan.is_full());
             scan.found
         };
-        let one = found(1);
-        let text = one[0]["value"]["text"].as_str().unwrap();
-        assert_eq!((one.len(), text.len()), (1, SINGLE_FIELD_BYTES_MAX));
-        assert!(found(2).is_empty());
+        let records = scan_from(1);
+        let text = records[0]["value"]["text"].as_str().unwrap();
+        assert_eq!((records.len(), text.len()), (1, SINGLE_FIELD_BYTES_MAX));
+        assert!(scan_from(2).is_empty());
     }
 
     #[test]

@@ -1,33 +1,41 @@
-//! Why a viewer gets no answer.
+//! The errors of the status service.
 
 use corelog_base::NodeId;
 
-/// Each has a sentence for the viewer.
+use super::errand::CoreRequestError;
+
+/// Why a request to the status service has failed. Each variant holds a message for the viewer.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum Refusal/*>StatusError*/ {
+    /// A parameter is missing or malformed (HTTP 400).
     Invalid(String),
+    /// The ACLs or the request's origin don't allow it (HTTP 403).
     Forbidden(String),
+    /// The topic, partition, group or endpoint does not exist (HTTP 404).
     NotFound(String),
+    /// The viewer has exceeded a quota (HTTP 429).
     Throttled(String),
+    /// The node can't serve the request at present (HTTP 503).
     Unavailable(String),
 }
 
 impl Refusal {
-    /// Core 0 has not run an errand.
-    pub(super) fn of_core(node: NodeId, why: &str) -> Self {
-        Self::Unavailable(format!("ask core 0 of node {node}: {why}"))
+    /// Returns the error for a request to which core 0 of `node` has not replied.
+    pub(super) fn of_core/*>core_unavailable*/(node: NodeId, error: CoreRequestError) -> Self {
+        Self::Unavailable(format!("query core 0 of node {node}: {error}"))
     }
 
-    pub(super) fn unavailable(why: impl ToString) -> Self {
-        Self::Unavailable(why.to_string())
+    pub(super) fn unavailable(message: impl ToString) -> Self {
+        Self::Unavailable(message.to_string())
     }
 
-    pub(crate) fn why(&self) -> &str {
-        let (Self::Invalid(why)
-        | Self::Forbidden(why)
-        | Self::NotFound(why)
-        | Self::Throttled(why)
-        | Self::Unavailable(why)) = self;
-        why
+    /// Returns the message for the viewer.
+    pub(crate) fn why/*>message*/(&self) -> &str {
+        let (Self::Invalid(message)
+        | Self::Forbidden(message)
+        | Self::NotFound(message)
+        | Self::Throttled(message)
+        | Self::Unavailable(message)) = self;
+        message
     }
 }

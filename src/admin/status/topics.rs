@@ -1,4 +1,4 @@
-//! The list of all topics, and one topic's figures, settings and groups.
+//! Serves the status page's list of topics, and one topic's stats, settings and groups.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,10 +17,14 @@ use super::lookup::Lookup;
 use super::refusal::Refusal;
 use super::survey::gaps;
 
+/// A topic with its rates and size, as the status page shows it. `None` means that a value is
+/// unknown or hidden from the viewer.
 #[derive(Serialize)]
-struct Row<'a> {
+struct Row/*>TopicRow*/<'a> {
     name: &'a str,
+    /// The number of partitions.
     partitions: u32,
+    /// The replication factor.
     replicas: usize,
     in_records_per_second: Option<u64>,
     in_bytes_per_second: Option<u64>,
@@ -29,24 +33,25 @@ struct Row<'a> {
 }
 
 impl Desk {
-    pub(crate) async fn topics(&self, viewer: &Viewer, listing: Listing) -> Result<Value, Refusal> {
-        let surveyed = self.surveyed().await?;
-        let (status, image) = &*surveyed;
+    /// Serves `/api/topics`: one page of the topics that the viewer may describe.
+    pub(crate) async fn topics/*>list_topics*/(&self, viewer: &Viewer, query: Listing) -> Result<Value, Refusal> {
+        let snapshot = self.surveyed().await?;
+        let (status, image) = &*snapshot;
         let permissions = self.permissions(image, viewer)?;
         permissions.describe_cluster("/api/topics")?;
         let visible = status
             .topics
             .iter()
-            .filter(|sum| permissions.may_describe(Resource::Topic(&sum.name)));
-        let rows = visible.filter_map(|sum| {
+            .filter(|stats| permissions.may_describe(Resource::Topic(&stats.name)));
+        let rows = visible.filter_map(|stats| {
             Some(Row::new(
                 status,
                 image,
-                image.topic_named(&sum.name)?,
-                Some(sum),
+                image.topic_named(&stats.name)?,
+                Some(stats),
             ))
         });
-        let mut page = listing.page(
+        let mut page = query.page(
             rows.collect::<Vec<Row<'_>>>(),
             |row| row.name,
             &[
@@ -69,20 +74,22 @@ impl Desk {
         Ok(page)
     }
 
-    pub(crate) async fn topic(&self, viewer: &Viewer, name: &str) -> Result<Value, Refusal> {
+    /// Serves `/api/topic`: a topic's stats, non-default settings and consuming groups, as far as
+    /// the viewer's ACLs allow.
+    pub(crate) async fn topic/*>describe_topic*/(&self, viewer: &Viewer, name: &str) -> Result<Value, Refusal> {
         let image = self.image().await?;
         let permissions = self.permissions(&image, viewer)?;
         permissions.describe_topic(name, "/api/topic")?;
         let topic = topic(&image, name)?;
-        let gathered = self.look_up(&image, Lookup::Readers(topic.id.0)).await?;
-        let surveyed = self.surveyed().await?;
-        let sum = surveyed.0.topics.iter().find(|sum| sum.name == name);
-        let sum = sum.filter(|_| permissions.may_describe_cluster());
+        let responses = self.look_up(&image, Lookup::Readers(topic.id.0)).await?;
+        let snapshot = self.surveyed().await?;
+        let stats = snapshot.0.topics.iter().find(|stats| stats.name == name);
+        let stats = stats.filter(|_| permissions.may_describe_cluster());
         let mut groups = BTreeMap::new();
-        for (id, lag) in gathered.found.values().flat_map(|found| &found.readers) {
+        for (id, lag) in responses.found.values().flat_map(|response| &response.readers) {
             if permissions.may_describe(Resource::Group(id)) {
-                let sum = groups.entry(id).or_insert(Backlog::ZERO);
-                *sum = sum.plus(*lag);
+                let total_lag = groups.entry(id).or_insert(Backlog::ZERO);
+                *total_lag = total_lag.plus(*lag);
             }
         }
         let mut groups = Vec::from_iter(groups);
@@ -91,16 +98,17 @@ impl Desk {
             json!({ "id": id, "lag_records": lag.lag_records, "lag_seconds": lag.lag_seconds })
         });
         Ok(json!({
-            "topic": Row::new(&surveyed.0, &image, topic, sum),
+            "topic": Row::new(&snapshot.0, &image, topic, stats),
             "settings": permissions.may_describe_configs(name).then(|| settings(&image, topic)),
             "groups": Vec::from_iter(listed),
             "group_count": groups.len(),
-            "gaps": gathered.gaps,
+            "gaps": responses.gaps,
         }))
     }
 
-    /// Adds rates and sizes to the rows of consecutive partitions. They are null where no leader has answered.
-    pub(super) async fn add_loads(
+    /// Adds rates and sizes to the JSON rows of consecutive partitions, starting at index `first`.
+    /// The values are null for a partition whose leader has not responded.
+    pub(super) async fn add_loads/*>add_partition_loads*/(
         &self,
         image: &Image,
         topic: &Topic,
@@ -109,16 +117,17 @@ impl Desk {
     ) {
         let index = |index: usize| i32::try_from(index).unwrap_or(i32::MAX);
         let partitions = index(first)..index(first.saturating_add(rows.len()));
-        let gathered = self
+        let responses = self
             .look_up(image, Lookup::Loads(topic.id.0, partitions.clone()))
             .await
             .unwrap_or_default();
         for (index, row) in partitions.zip(rows) {
-            // Followers serve consumers too.
-            let loads = gathered
+            // Sum the rates over all nodes, because followers serve consumers too.
+            let loads = responses
                 .found
                 .values()
-                .filter_map(|found| found.loads.get(&index));
+                .filter_map(|response| response.loads.get(&index));
+            // Only the leader reports a size, so without one the rates would be incomplete.
             let size = loads.clone().find_map(|load| load.size_bytes);
             let sum = |rate: fn(&Load) -> f64| {
                 size.map(|_| loads.clone().map(rate).sum::<f64>().round() as u64)
@@ -132,67 +141,71 @@ impl Desk {
 }
 
 impl<'a> Row<'a> {
+    /// Builds a topic's row. Omits `stats` unless they cover every partition.
     fn new(
         status: &Status,
         image: &Image,
         topic: &'a Topic,
-        sum: Option<&corelog_metrics::Topic>,
+        stats: Option<&corelog_metrics::Topic>,
     ) -> Self {
-        let sum = sum.filter(|_| {
+        let stats = stats.filter(|_| {
             topic
                 .partitions()
                 .iter()
-                .all(|one| is_measured(status, one))
+                .all(|partition| is_measured(status, partition))
         });
         // The reports of earlier versions count no records.
-        let has_records = status.nodes.len() == 1 || image.level() >= LEVEL_OF_LOOKUPS;
+        let has_record_counts = status.nodes.len() == 1 || image.level() >= LEVEL_OF_LOOKUPS;
         Self {
             name: &topic.name,
             partitions: topic.partition_count(),
             replicas: topic.replication(),
-            in_records_per_second: sum
-                .filter(|_| has_records)
-                .map(|sum| sum.in_records_per_second),
-            in_bytes_per_second: sum.map(|sum| sum.in_bytes_per_second),
-            out_bytes_per_second: sum.map(|sum| sum.out_bytes_per_second),
-            size_bytes: sum.map(|sum| sum.size_bytes),
+            in_records_per_second: stats
+                .filter(|_| has_record_counts)
+                .map(|stats| stats.in_records_per_second),
+            in_bytes_per_second: stats.map(|stats| stats.in_bytes_per_second),
+            out_bytes_per_second: stats.map(|stats| stats.out_bytes_per_second),
+            size_bytes: stats.map(|stats| stats.size_bytes),
         }
     }
 }
 
-/// Whether a replica runs, and all that run have told their figures.
+/// Returns whether a partition's stats are complete: at least one replica is on a reachable node,
+/// and all such nodes have reported.
 fn is_measured(status: &Status, partition: &Partition) -> bool {
-    let runs = |node: &&Node| {
-        node.is_reachable && partition.replicas.iter().any(|one| one.node.0 == node.id)
+    let hosts_live_replica = |node: &&Node| {
+        node.is_reachable && partition.replicas.iter().any(|replica| replica.node.0 == node.id)
     };
-    let mut running = status.nodes.iter().filter(runs).peekable();
+    let mut running = status.nodes.iter().filter(hosts_live_replica).peekable();
     running.peek().is_some() && running.all(|node| node.figures.is_some())
 }
 
-/// Those that differ from the built-in default, or from what the topic would have without its own setting.
-fn settings(image: &Image, topic: &Topic) -> Vec<Value> {
-    let [inherited, built_in] =
-        [image, &Image::default()].map(|image| image.describe_topic_of(&Default::default()));
-    let all = image
+/// Returns, as JSON, the topic's settings that differ from the built-in default or from the value
+/// that the topic would inherit.
+fn settings/*>non_default_settings*/(image: &Image, topic: &Topic) -> Vec<Value> {
+        let empty_image = Image::default();
+        let inherited = image.describe_topic_of(&Default::default());
+        let built_in = empty_image.describe_topic_of(&Default::default());
+    let configs = image
         .describe_topic(topic)
         .into_iter()
         .zip(inherited)
         .zip(built_in);
-    let differing = all.filter_map(|((own, inherited), built_in)| {
+    let differing = configs.filter_map(|((effective, inherited), built_in)| {
         let default = [inherited.value, built_in.value]
             .into_iter()
-            .find(|value| *value != own.value)?;
-        let set_on = match own.source {
+            .find(|value| *value != effective.value)?;
+        let set_on = match effective.source {
             ConfigSource::Default => return None,
             ConfigSource::DynamicTopic => "topic",
             _ => "brokers",
         };
         Some(json!({
-            "name": own.name,
-            "value": own.value,
+            "name": effective.name,
+            "value": effective.value,
             "default": default,
             "set_on": set_on,
-            "documentation": own.documentation,
+            "documentation": effective.documentation,
         }))
     });
     differing.collect()

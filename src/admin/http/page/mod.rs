@@ -1,7 +1,7 @@
-//! The status page: its files, and the JSON that its script asks for. It changes nothing.
+//! The read-only status page: its static files, and the JSON API that its script calls.
 //!
-//! The files are the same for every viewer and hold no data. The script puts all data into text nodes, and the
-//! Content-Security-Policy forbids every other way.
+//! The files are the same for every viewer and hold no data. The script puts all data into text
+//! nodes, and the Content-Security-Policy forbids every other way to insert it.
 
 mod query;
 mod routes;

@@ -1,4 +1,4 @@
-//! The addresses of the status page, and who may ask them.
+//! Routes the requests of the status page, and restricts them by their origin.
 
 use std::net::SocketAddr;
 
@@ -16,11 +16,12 @@ use super::super::origin::Origin;
 use super::query::Query;
 use crate::status::{Desk, Refusal};
 
-const JSON: &str = "application/json";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
+const JSON/*>CONTENT_TYPE_JSON*/: &str = "application/json";
+/// The content type of the page's scripts.
+const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// (path, type, content)
-const FILES: [(&str, &str, &str); 14] = [
+/// The files of the status page, as (URL path, content type, content).
+const FILES/*>STATIC_FILES*/: [(&str, &str, &str); 14] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -36,20 +37,22 @@ const FILES: [(&str, &str, &str); 14] = [
         "image/svg+xml",
         include_str!("files/icon.svg"),
     ),
-    ("/page/main.js", SCRIPT, include_str!("files/main.js")),
-    ("/page/parts.js", SCRIPT, include_str!("files/parts.js")),
-    ("/page/cluster.js", SCRIPT, include_str!("files/cluster.js")),
-    ("/page/record.js", SCRIPT, include_str!("files/record.js")),
-    ("/page/tail.js", SCRIPT, include_str!("files/tail.js")),
-    ("/page/records.js", SCRIPT, include_str!("files/records.js")),
-    ("/page/group.js", SCRIPT, include_str!("files/group.js")),
-    ("/page/lists.js", SCRIPT, include_str!("files/lists.js")),
-    ("/page/live.js", SCRIPT, include_str!("files/live.js")),
-    ("/page/notes.js", SCRIPT, include_str!("files/notes.js")),
-    ("/page/topic.js", SCRIPT, include_str!("files/topic.js")),
+    ("/page/main.js", JAVASCRIPT, include_str!("files/main.js")),
+    ("/page/parts.js", JAVASCRIPT, include_str!("files/parts.js")),
+    ("/page/cluster.js", JAVASCRIPT, include_str!("files/cluster.js")),
+    ("/page/record.js", JAVASCRIPT, include_str!("files/record.js")),
+    ("/page/tail.js", JAVASCRIPT, include_str!("files/tail.js")),
+    ("/page/records.js", JAVASCRIPT, include_str!("files/records.js")),
+    ("/page/group.js", JAVASCRIPT, include_str!("files/group.js")),
+    ("/page/lists.js", JAVASCRIPT, include_str!("files/lists.js")),
+    ("/page/live.js", JAVASCRIPT, include_str!("files/live.js")),
+    ("/page/notes.js", JAVASCRIPT, include_str!("files/notes.js")),
+    ("/page/topic.js", JAVASCRIPT, include_str!("files/topic.js")),
 ];
 
-const HEADERS: [(&str, &str); 5] = [
+/// The headers of every response of the status page. They forbid foreign content, embedding and
+/// caching.
+const HEADERS/*>SECURITY_HEADERS*/: [(&str, &str); 5] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -61,104 +64,110 @@ const HEADERS: [(&str, &str); 5] = [
     ("cache-control", "no-store"),
 ];
 
-/// One GET or HEAD.
-pub(in super::super) struct Visit<'a> {
+/// A GET or HEAD request for the status page, with its sender.
+pub(in super::super) struct Visit/*>PageRequest*/<'a> {
     pub(in super::super) uri: &'a Uri,
     pub(in super::super) origin: Origin,
     pub(in super::super) peer: SocketAddr,
-    /// Of its login or its certificate.
+    /// The principal of the client's login or certificate, if it has either.
     pub(in super::super) principal: Option<&'a Principal>,
 }
 
-/// None if the address is not one of the page.
-pub(in super::super) async fn answer(
-    board: &Board,
-    visit: &Visit<'_>,
+/// Serves a static file of the status page, or a call of its JSON API. Returns `None` if the path
+/// belongs to neither.
+pub(in super::super) async fn answer/*>handle_request*/(
+    state: &Board,
+    request: &Visit<'_>,
 ) -> Option<Response<Full<Bytes>>> {
-    let path = visit.uri.path();
-    if let Some((_, kind, content)) = FILES.iter().find(|(known, ..)| *known == path) {
-        return Some(response(StatusCode::OK, kind, (*content).into()));
+    let path = request.uri.path();
+    if let Some((_, content_type, content)) = FILES.iter().find(|(file_path, ..)| *file_path == path) {
+        return Some(response(StatusCode::OK, content_type, (*content).into()));
     }
-    let (status, why) = match data(board, path.strip_prefix("/api/")?, visit).await {
+    let (status, message) = match data(state, path.strip_prefix("/api/")?, request).await {
         Ok(text) => return Some(response(StatusCode::OK, JSON, text.into())),
-        Err(Refusal::Invalid(why)) => (StatusCode::BAD_REQUEST, why),
-        Err(Refusal::Forbidden(why)) => (StatusCode::FORBIDDEN, why),
-        Err(Refusal::NotFound(why)) => (StatusCode::NOT_FOUND, why),
-        Err(Refusal::Throttled(why)) => (StatusCode::TOO_MANY_REQUESTS, why),
-        Err(Refusal::Unavailable(why)) => match board.unready() {
-            Some(unready) => (
+        Err(Refusal::Invalid(message)) => (StatusCode::BAD_REQUEST, message),
+        Err(Refusal::Forbidden(message)) => (StatusCode::FORBIDDEN, message),
+        Err(Refusal::NotFound(message)) => (StatusCode::NOT_FOUND, message),
+        Err(Refusal::Throttled(message)) => (StatusCode::TOO_MANY_REQUESTS, message),
+        Err(Refusal::Unavailable(message)) => match state.unready() {
+            Some(unready_reason) => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("{why} ({unready})"),
+                format!("{message} ({unready_reason})"),
             ),
-            None => (StatusCode::SERVICE_UNAVAILABLE, why),
+            None => (StatusCode::SERVICE_UNAVAILABLE, message),
         },
     };
     Some(response(
         status,
         JSON,
-        json!({ "error": why }).to_string().into(),
+        json!({ "error": message }).to_string().into(),
     ))
 }
 
-async fn data(board: &Board, name: &str, visit: &Visit<'_>) -> Result<String, Refusal> {
-    // A browser sends no password and no certificate to another site's name, so a login needs no check of the name.
-    let origin = Some(visit.origin).filter(|_| visit.principal.is_none());
+/// Returns the JSON of `/api/<endpoint>`. Checks the request's origin first, and charges the
+/// viewer's request quota.
+async fn data/*>handle_api_request*/(state: &Board, endpoint: &str, request: &Visit<'_>) -> Result<String, Refusal> {
+    // The origin matters only without a login. A browser sends no password and no certificate to
+    // another site's name, so DNS rebinding can't use them.
+    let origin = Some(request.origin).filter(|_| request.principal.is_none());
     let viewer = Viewer {
-        principal: visit
+        principal: request
             .principal
             .cloned()
             .unwrap_or_else(Principal::anonymous),
-        address: visit.peer,
+        address: request.peer,
         is_node: false,
     };
     if origin == Some(Origin::ForeignName) {
-        let why = "on this machine, open the page as localhost or by an address, such as http://127.0.0.1:9644/";
-        return Err(Refusal::Forbidden(why.to_owned()));
+        let message = "on this machine, open the page as localhost or by an address, such as http://127.0.0.1:9644/";
+        return Err(Refusal::Forbidden(message.to_owned()));
     }
-    if name == "records" && origin == Some(Origin::Network) {
-        let why = "beyond loopback, records are shown only after a login: turn on logins, or open this page on the \
+    if endpoint == "records" && origin == Some(Origin::Network) {
+        let message = "beyond loopback, records are shown only after a login: turn on logins, or open this page on the \
                    node's machine or through an SSH tunnel";
-        return Err(Refusal::Forbidden(why.to_owned()));
+        return Err(Refusal::Forbidden(message.to_owned()));
     }
-    let desk = board.desk();
-    let query = Query(visit.uri.query().unwrap_or_default());
-    desk.metered(&viewer, route(&desk, &viewer, name, query))
+    let service = state.desk();
+    let query = Query(request.uri.query().unwrap_or_default());
+    service.metered(&viewer, route(&service, &viewer, endpoint, query))
         .await
 }
 
-async fn route(
-    desk: &Desk,
+/// Calls the method of the status service that serves `/api/<endpoint>`, and returns its JSON.
+async fn route/*>route_api_request*/(
+    service: &Desk,
     viewer: &Viewer,
-    name: &str,
+    endpoint: &str,
     query: Query<'_>,
 ) -> Result<String, Refusal> {
-    let answer = match name {
-        "status" => return desk.status(viewer, Detail::Everything).await,
-        "topics" => desk.topics(viewer, query.listing()?).await,
-        "topic" => desk.topic(viewer, &query.topic()?).await,
-        "groups" => desk.groups(viewer, query.listing()?).await,
+    let body = match endpoint {
+        "status" => return service.status(viewer, Detail::Everything).await,
+        "topics" => service.topics(viewer, query.listing()?).await,
+        "topic" => service.topic(viewer, &query.topic()?).await,
+        "groups" => service.groups(viewer, query.listing()?).await,
         "group" => {
-            let id = query.group()?;
+            let group_id = query.group()?;
             let member = query.text("member")?;
-            desk.group(viewer, &id, member, query.listing()?).await
+            service.group(viewer, &group_id, member, query.listing()?).await
         }
         "partitions" => {
             let topic = query.topic()?;
             let first = query.number("first")?.unwrap_or(0);
-            desk.partitions(viewer, &topic, first).await
+            service.partitions(viewer, &topic, first).await
         }
-        "records" => desk.records(viewer, query.search()?).await,
+        "records" => service.records(viewer, query.search()?).await,
         _ => Err(Refusal::NotFound(
-            "here are status, topics, topic, groups, group, partitions and records".to_owned(),
+            "unknown endpoint: the API has status, topics, topic, groups, group, partitions and records".to_owned(),
         )),
     };
-    Ok(answer?.to_string())
+    Ok(body?.to_string())
 }
 
-fn response(status: StatusCode, kind: &'static str, body: Bytes) -> Response<Full<Bytes>> {
+/// Builds a response with the status page's security headers.
+fn response/*>page_response*/(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
-    for (name, value) in HEADERS.into_iter().chain([("content-type", kind)]) {
+    for (name, value) in HEADERS.into_iter().chain([("content-type", content_type)]) {
         let value = HeaderValue::from_static(value);
         response.headers_mut().insert(name, value);
     }

@@ -19,19 +19,22 @@ use corelog_wire::kafka::{
 
 use super::policy::{change, check_count, each_told, invalid, refusal, told};
 
-/// In a filter: every value of an enumeration.
-const ANY: i8 = 1;
-/// As a filter's pattern type: the ACLs that apply to a name.
-const MATCH: i8 = 2;
+/// Kafka's code that matches every value in an enumerated field of an ACL filter.
+const ANY/*>FILTER_ANY*/: i8 = 1;
+/// Kafka's pattern type that selects all ACLs that apply to a resource name.
+const MATCH/*>PATTERN_TYPE_MATCH*/: i8 = 2;
+/// The memory reserved for a DescribeAcls response, as a multiple of the size of all stored ACLs.
+const DESCRIBE_MEMORY_FACTOR: u64 = 3;
 
+/// Handles DescribeAcls: returns the ACLs that match a filter, grouped by resource.
 pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeAclsRequest::decode(call.version, call.body())?;
     let acls = match stored(call) {
         Ok(acls) => acls,
-        Err(fault) => {
+        Err(error) => {
             return Ok(call.reply(&DescribeAclsResponse {
-                error_code: fault.code,
-                error_message: fault.message.as_deref(),
+                error_code: error.code,
+                error_message: error.message.as_deref(),
                 ..Default::default()
             }));
         }
@@ -39,7 +42,7 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     let credit = call
         .session
         .pools()
-        .take_work(acls.bytes() as u64 * 3)
+        .take_work(acls.bytes() as u64 * DESCRIBE_MEMORY_FACTOR)
         .await;
     let filter = filter(&DeleteAclsFilter {
         resource_type_filter: request.resource_type_filter,
@@ -50,18 +53,18 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
         operation: request.operation,
         permission_type: request.permission_type,
     });
-    // No ACL has a number that is unknown here.
-    let mut found = filter.map_or(Vec::new(), |filter| acls.matching(&filter));
-    found.sort_unstable();
-    let resources = found
+    // A filter with an unknown code matches nothing, because no stored ACL can have that code.
+    let mut matching = filter.map_or(Vec::new(), |filter| acls.matching(&filter));
+    matching.sort_unstable();
+    let resources = matching
         .chunk_by(|a, b| resource(a) == resource(b))
-        .map(|same| {
-            let (resource_type, pattern_type, resource_name) = resource(same[0]);
+        .map(|resource_acls| {
+            let (resource_type, pattern_type, resource_name) = resource(resource_acls[0]);
             DescribeAclsResource {
                 resource_type,
                 resource_name,
                 pattern_type,
-                acls: same.iter().map(|acl| description(acl)).collect(),
+                acls: resource_acls.iter().map(|acl| description(acl)).collect(),
             }
         });
     let response = DescribeAclsResponse {
@@ -71,15 +74,16 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     Ok(call.reply(&response).holding(credit))
 }
 
+/// Handles CreateAcls: validates each ACL, and has the controller store the valid ones.
 pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
     let request = CreateAclsRequest::decode(call.version, call.body())?;
     let count = request.creations.len();
     let outcomes = match stored(call).and(check_count(count)) {
         Ok(()) => {
-            let parts = request.creations.iter().map(|asked| acl(&asked)).collect();
+            let parts = request.creations.iter().map(|creation| acl(&creation)).collect();
             Ok(change(call, parts, PolicyRequest::CreateAcls).await)
         }
-        Err(fault) => Err(fault),
+        Err(error) => Err(error),
     };
     let results =
         each_told(&outcomes, count).map(|(error_code, error_message)| AclCreationResult {
@@ -92,25 +96,28 @@ pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// The filters are matched here, and the controller deletes exactly what they have matched. So a deletion that is sent
-/// again after an election deletes nothing more.
+/// Handles DeleteAcls: deletes the ACLs that match each filter, and returns them.
+///
+/// This node evaluates the filters, and the controller deletes exactly the matched ACLs. So a
+/// deletion that is resent after an election deletes nothing more.
 pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteAclsRequest::decode(call.version, call.body())?;
     let count = request.filters.len();
     let matched = match_filters(call, &request).await;
-    let of_filter = |at: usize| match matched.as_ref().map(|all| &all[at]) {
+    let matches_of = |filter_index: usize| match matched.as_ref().map(|per_filter| &per_filter[filter_index]) {
         Ok(Ok(acls)) => acls.as_slice(),
         _ => &[],
     };
-    let doomed: BTreeSet<&Acl> = (0..count).flat_map(of_filter).collect();
-    let doomed = Vec::from_iter(doomed);
-    let parts = doomed.iter().map(|acl| Ok(Acl::clone(acl))).collect();
+    // Several filters may match one ACL. Delete it once, and report the outcome under each filter.
+    let to_delete: BTreeSet<&Acl> = (0..count).flat_map(matches_of).collect();
+    let to_delete = Vec::from_iter(to_delete);
+    let parts = to_delete.iter().map(|acl| Ok(Acl::clone(acl))).collect();
     let outcomes = change(call, parts, PolicyRequest::DeleteAcls).await;
     let results = each_told(&matched, count).enumerate();
-    let results = results.map(|(at, (error_code, error_message))| {
-        let rows = of_filter(at).iter().map(|acl| {
-            let place = doomed.partition_point(|other| *other < acl);
-            deleted(acl, &outcomes[place])
+    let results = results.map(|(filter_index, (error_code, error_message))| {
+        let rows = matches_of(filter_index).iter().map(|acl| {
+            let acl_index = to_delete.partition_point(|other| *other < acl);
+            deleted(acl, &outcomes[acl_index])
         });
         DeleteAclsFilterResult {
             error_code,
@@ -124,101 +131,109 @@ pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// The ACLs of each filter.
+/// Returns the ACLs that each filter of a DeleteAcls request matches. A filter fails if it would
+/// bring the total above [`POLICY_PARTS_MAX`].
 async fn match_filters(
     call: &Call,
     request: &DeleteAclsRequest<'_>,
 ) -> Result<Vec<Result<Vec<Acl>, Fault>>, Fault> {
     stored(call).and(check_count(request.filters.len()))?;
-    // A node that lags would miss an ACL, and tell the client that there is none.
+    // A lagging node would miss an ACL, and report to the client that there is none.
     if !call.context.broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
     let acls = stored(call)?;
     let rt = call.context.broker.runtime();
     let mut matched = Vec::new();
-    let mut left = POLICY_PARTS_MAX;
-    let mut turn = Turn::begin(rt);
-    for asked in request.filters.iter() {
-        matched.push(filter(&asked).and_then(|filter| {
-            let found = acls.matching(&filter);
-            left = left.checked_sub(found.len()).ok_or_else(|| {
+    let mut remaining = POLICY_PARTS_MAX;
+    let mut time_slice = Turn::begin(rt);
+    for wire_filter in request.filters.iter() {
+        matched.push(filter(&wire_filter).and_then(|filter| {
+            let matching = acls.matching(&filter);
+            remaining = remaining.checked_sub(matching.len()).ok_or_else(|| {
                 invalid(format!(
                     "one request deletes at most {POLICY_PARTS_MAX} ACLs: narrow the filter"
                 ))
             })?;
-            Ok(found.into_iter().cloned().collect())
+            Ok(matching.into_iter().cloned().collect())
         }));
-        turn.next(rt).await;
+        time_slice.next(rt).await;
     }
     Ok(matched)
 }
 
-/// A cluster that is being secured needs its ACLs before any node enforces them. So they can also be managed once it
-/// has had a user or an ACL.
-fn stored(call: &Call) -> Result<Arc<Acls>, Fault> {
+/// Returns the cluster's ACLs, or `SECURITY_DISABLED` if this node enforces none and the cluster
+/// has never had a user or an ACL.
+///
+/// Enforcement is not required, because a cluster that is being secured needs its ACLs before any
+/// node enforces them.
+fn stored/*>stored_acls*/(call: &Call) -> Result<Arc<Acls>, Fault> {
     call.context.broker.image(|image| {
-        let is_begun = image.users().has_ever_had_user() || image.acls().revision() > 0;
-        if is_begun || call.context.access.is_enforced() {
+        let has_had_user_or_acl = image.users().has_ever_had_user() || image.acls().revision() > 0;
+        if has_had_user_or_acl || call.context.access.is_enforced() {
             return Ok(Arc::clone(image.acls()));
         }
-        let why =
+        let message =
             "no authorizer is configured: every client that reaches this broker may do everything";
-        Err(Fault::new(ErrorCode::SECURITY_DISABLED, why))
+        Err(Fault::new(ErrorCode::SECURITY_DISABLED, message))
     })
 }
 
-fn acl(asked: &AclCreation<'_>) -> Result<Acl, Fault> {
+/// Converts and validates one ACL of a CreateAcls request.
+fn acl/*>parse_acl*/(creation: &AclCreation<'_>) -> Result<Acl, Fault> {
     let acl = Acl {
         resource_type: known(
             "resource type",
-            asked.resource_type,
+            creation.resource_type,
             ResourceType::of_number,
         )?,
         pattern_type: known(
             "pattern type",
-            asked.resource_pattern_type,
+            creation.resource_pattern_type,
             PatternType::of_number,
         )?,
-        operation: known("operation", asked.operation, AclOperation::of_number)?,
-        permission: known("permission", asked.permission_type, Permission::of_number)?,
-        name: asked.resource_name.to_owned(),
-        principal: asked.principal.to_owned(),
-        host: asked.host.to_owned(),
+        operation: known("operation", creation.operation, AclOperation::of_number)?,
+        permission: known("permission", creation.permission_type, Permission::of_number)?,
+        name: creation.resource_name.to_owned(),
+        principal: creation.principal.to_owned(),
+        host: creation.host.to_owned(),
     };
     acl.check().map_err(refusal)?;
     Ok(acl)
 }
 
-fn filter<'a>(asked: &DeleteAclsFilter<'a>) -> Result<AclFilter<'a>, Fault> {
-    fn unless_any<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<Option<T>, Fault> {
-        (number != ANY).then(|| known(what, number, of)).transpose()
-    }
+/// Converts an ACL filter from its wire form. Fails if it has an unknown code.
+fn filter/*>parse_filter*/<'a>(filter: &DeleteAclsFilter<'a>) -> Result<AclFilter<'a>, Fault> {
+        /// Converts the code of an enumerated field. Returns `None` for [`ANY`].
+        fn unless_any<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<Option<T>, Fault> {
+            (code != ANY).then(|| known(field, code, from_code)).transpose()
+        }
     Ok(AclFilter {
         resource_type: unless_any(
             "resource type",
-            asked.resource_type_filter,
+            filter.resource_type_filter,
             ResourceType::of_number,
         )?,
-        pattern: match asked.pattern_type_filter {
+        pattern: match filter.pattern_type_filter {
             ANY => PatternFilter::Any,
             MATCH => PatternFilter::Match,
             number => PatternFilter::Only(known("pattern type", number, PatternType::of_number)?),
         },
-        name: asked.resource_name_filter,
-        principal: asked.principal_filter,
-        host: asked.host_filter,
-        operation: unless_any("operation", asked.operation, AclOperation::of_number)?,
-        permission: unless_any("permission", asked.permission_type, Permission::of_number)?,
+        name: filter.resource_name_filter,
+        principal: filter.principal_filter,
+        host: filter.host_filter,
+        operation: unless_any("operation", filter.operation, AclOperation::of_number)?,
+        permission: unless_any("permission", filter.permission_type, Permission::of_number)?,
     })
 }
 
-fn known<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<T, Fault> {
-    of(number).ok_or_else(|| invalid(format!("no ACL can have the {what} {number}")))
+/// Converts the code of an enumerated ACL field. `field` names it in the error for an unknown code.
+fn known/*>parse_code*/<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<T, Fault> {
+    from_code(code).ok_or_else(|| invalid(format!("no ACL can have the {field} {code}")))
 }
 
-/// Its type, pattern type and name.
-fn resource(acl: &Acl) -> (i8, i8, &str) {
+/// Returns an ACL's resource type, pattern type and resource name, in their wire form.
+fn resource/*>resource_pattern*/(acl: &Acl) -> (i8, i8, &str) {
     (
         acl.resource_type.number(),
         acl.pattern_type.number(),
@@ -226,7 +241,8 @@ fn resource(acl: &Acl) -> (i8, i8, &str) {
     )
 }
 
-fn description(acl: &Acl) -> AclDescription<'_> {
+/// Builds an ACL's entry in a DescribeAcls response.
+fn description/*>acl_description*/(acl: &Acl) -> AclDescription<'_> {
     AclDescription {
         principal: &acl.principal,
         host: &acl.host,
@@ -235,7 +251,8 @@ fn description(acl: &Acl) -> AclDescription<'_> {
     }
 }
 
-fn deleted<'a>(acl: &'a Acl, outcome: &'a Result<(), Fault>) -> DeleteAclsMatchingAcl<'a> {
+/// Builds a matched ACL's entry in a DeleteAcls response.
+fn deleted/*>deletion_result*/<'a>(acl: &'a Acl, outcome: &'a Result<(), Fault>) -> DeleteAclsMatchingAcl<'a> {
     let (error_code, error_message) = told(outcome);
     let (resource_type, pattern_type, resource_name) = resource(acl);
     DeleteAclsMatchingAcl {

@@ -1,4 +1,5 @@
-//! AlterConfigs, which replaces all that is set, and IncrementalAlterConfigs, which changes some.
+//! AlterConfigs, which replaces all configs of a resource, and IncrementalAlterConfigs, which
+//! changes only the named ones.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,19 +23,22 @@ use super::describe_configs::{
 use super::describe_log_dirs::directory;
 use super::logger::{LevelChange, check_node};
 
-/// These requests carry no limit of their own.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long to wait for the controller. These requests carry no timeout of their own.
+const WAIT_MAX/*>CONTROLLER_TIMEOUT*/: Duration = Duration::from_secs(30);
 
-/// A resource's changes as asked for.
-struct Asked<'a> {
-    kind: i8,
+/// The config changes that a request has for one resource.
+struct Asked/*>ResourceChanges*/<'a> {
+    /// Kafka's code for the type of the resource, such as [`TOPIC`].
+    kind/*>resource_type*/: i8,
     name: &'a str,
+    /// The changes, or an error if one has an unknown operation.
     changes: Result<Vec<ConfigChange>, Fault>,
 }
 
+/// Handles AlterConfigs: replaces all dynamic configs of each resource.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterConfigsRequest::decode(call.version, call.body())?;
-    let asked = request.resources.iter().map(|resource| {
+    let requested = request.resources.iter().map(|resource| {
         let changes = resource.configs.iter().map(|config| ConfigChange {
             name: config.name.to_owned(),
             operation: ConfigOperation::Set,
@@ -46,17 +50,18 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             changes: Ok(changes.collect()),
         }
     });
-    let asked: Vec<Asked<'_>> = asked.collect();
-    let outcomes = alter(call, &asked, true, request.validate_only).await;
+    let requested: Vec<Asked<'_>> = requested.collect();
+    let outcomes = alter(call, &requested, true, request.validate_only).await;
     Ok(call.reply(&AlterConfigsResponse {
-        responses: responses(&asked, &outcomes),
+        responses: responses(&requested, &outcomes),
         ..Default::default()
     }))
 }
 
+/// Handles IncrementalAlterConfigs: sets, deletes, appends to or subtracts from single configs.
 pub(in super::super) async fn handle_incremental(call: &Call) -> Result<Reply, Malformed> {
     let request = IncrementalAlterConfigsRequest::decode(call.version, call.body())?;
-    let asked = request.resources.iter().map(|resource| {
+    let requested = request.resources.iter().map(|resource| {
         let changes = resource.configs.iter().map(|config| {
             Ok(ConfigChange {
                 name: config.name.to_owned(),
@@ -70,67 +75,71 @@ pub(in super::super) async fn handle_incremental(call: &Call) -> Result<Reply, M
             changes: changes.collect(),
         }
     });
-    let asked: Vec<Asked<'_>> = asked.collect();
-    let outcomes = alter(call, &asked, false, request.validate_only).await;
+    let requested: Vec<Asked<'_>> = requested.collect();
+    let outcomes = alter(call, &requested, false, request.validate_only).await;
     Ok(call.reply(&IncrementalAlterConfigsResponse {
-        responses: responses(&asked, &outcomes),
+        responses: responses(&requested, &outcomes),
         ..Default::default()
     }))
 }
 
-fn responses<'a>(
-    asked: &[Asked<'a>],
+/// Pairs each requested resource with its outcome, for the response.
+fn responses/*>resource_responses*/<'a>(
+    requested: &[Asked<'a>],
     outcomes: &'a [Result<(), Fault>],
 ) -> Array<'a, AlterConfigsResourceResponse<'a>> {
-    let responses = asked.iter().zip(outcomes);
+    let responses = requested.iter().zip(outcomes);
     responses
-        .map(|(asked, outcome)| AlterConfigsResourceResponse {
+        .map(|(requested, outcome)| AlterConfigsResourceResponse {
             error_code: outcome
                 .as_ref()
-                .map_or_else(|fault| fault.code, |()| ErrorCode::NONE),
+                .map_or_else(|error| error.code, |()| ErrorCode::NONE),
             error_message: outcome
                 .as_ref()
                 .err()
-                .and_then(|fault| fault.message.as_deref()),
-            resource_type: asked.kind,
-            resource_name: asked.name,
+                .and_then(|error| error.message.as_deref()),
+            resource_type: requested.kind,
+            resource_name: requested.name,
         })
         .collect()
 }
 
-fn operation(number: i8) -> Result<ConfigOperation, Fault> {
+/// Converts Kafka's code for an operation of IncrementalAlterConfigs.
+fn operation/*>parse_operation*/(number: i8) -> Result<ConfigOperation, Fault> {
     match number {
         0 => Ok(ConfigOperation::Set),
         1 => Ok(ConfigOperation::Delete),
         2 => Ok(ConfigOperation::Append),
         3 => Ok(ConfigOperation::Subtract),
         _ => {
-            let why =
+            let message =
                 format!("unknown config operation {number}: use SET, DELETE, APPEND or SUBTRACT");
-            Err(Fault::new(ErrorCode::INVALID_REQUEST, why))
+            Err(Fault::new(ErrorCode::INVALID_REQUEST, message))
         }
     }
 }
 
-async fn alter(
+/// Authorizes, validates and applies config changes, and returns one outcome per resource, in
+/// order. With `replace`, configs that the request doesn't name are removed.
+async fn alter/*>alter_resources*/(
     call: &Call,
-    asked: &[Asked<'_>],
+    requested: &[Asked<'_>],
     replace: bool,
     validate_only: bool,
 ) -> Vec<Result<(), Fault>> {
-    let repeated = repeated(asked.iter().map(|asked| (asked.kind, asked.name)));
-    // A log level is this node's own, and the controller has no part in it.
-    let parts: Vec<_> = asked
+    let repeated = repeated(requested.iter().map(|requested| (requested.kind, requested.name)));
+    // The log level is local to this node, so its changes don't go to the controller.
+    let parts: Vec<_> = requested
         .iter()
-        .filter(|asked| asked.kind != BROKER_LOGGER)
-        .map(|asked| {
-            authorize(call, asked.kind, asked.name)?;
-            if repeated.contains(&(asked.kind, asked.name)) {
-                let why = "the resource is named twice";
-                return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+        .filter(|requested| requested.kind != BROKER_LOGGER)
+        .map(|requested| {
+            authorize(call, requested.kind, requested.name)?;
+            if repeated.contains(&(requested.kind, requested.name)) {
+                let message = "the resource is named twice";
+                return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
             }
-            let resource = resource(call, asked)?;
-            let changes = asked.changes.clone()?;
+            let resource = resource(call, requested)?;
+            let changes = requested.changes.clone()?;
             check_cordon(call, &resource, &changes)?;
             check_dead_letters(call, &changes)?;
             Ok((resource, changes))
@@ -144,46 +153,51 @@ async fn alter(
         validate_only,
     };
     let mut outcomes = merge(parts, admin(call, request, WAIT_MAX, count, done).await).into_iter();
-    let outcome = |asked: &Asked<'_>| match asked.kind {
-        BROKER_LOGGER => Some(change_level(call, asked, validate_only)),
+    let outcome = |requested: &Asked<'_>| match requested.kind {
+        BROKER_LOGGER => Some(change_level(call, requested, validate_only)),
         _ => outcomes.next(),
     };
-    asked.iter().filter_map(outcome).collect()
+    requested.iter().filter_map(outcome).collect()
 }
 
-fn change_level(call: &Call, asked: &Asked<'_>, validate_only: bool) -> Result<(), Fault> {
-    authorize(call, asked.kind, asked.name)?;
-    check_node(asked.name, call.context.broker.node())?;
-    let changes = asked.changes.clone()?;
+/// Applies the changes of a `BROKER_LOGGER` resource to this node's log level, and logs the change.
+fn change_level/*>alter_log_level*/(call: &Call, requested: &Asked<'_>, validate_only: bool) -> Result<(), Fault> {
+    authorize(call, requested.kind, requested.name)?;
+    check_node(requested.name, call.context.broker.node())?;
+    let changes = requested.changes.clone()?;
     let changes = changes.iter().map(LevelChange::of);
     let changes = changes.collect::<Result<Vec<_>, _>>()?;
     if !validate_only && !changes.is_empty() {
         changes.iter().for_each(LevelChange::apply);
         let node = call.context.broker.node();
         let level = corelog_logging::level();
-        let sentence = format!("set the log level of node {node} to {level}");
-        Changes::new(&call.rights(), vec![sentence]).end(&vec![Ok(())]);
+        let description = format!("set the log level of node {node} to {level}");
+        Changes::new(&call.rights(), vec![description]).end(&vec![Ok(())]);
     }
     Ok(())
 }
 
-/// The broker writes to a group's dead-letter topic, and may create it. So the client that names it must be allowed both.
-fn check_dead_letters(call: &Call, changes: &[ConfigChange]) -> Checked {
+/// Requires Write on each dead-letter topic that the changes name, and Create if the topic doesn't
+/// exist. The broker will write to that topic, and may create it, on the client's behalf.
+fn check_dead_letters/*>authorize_dead_letter_topics*/(call: &Call, changes: &[ConfigChange]) -> Checked {
     for name in changes.iter().filter_map(ConfigChange::dead_letter_topic) {
-        let rights = call.rights().needing(Needs::on_topic(AclOperation::Write));
-        rights.topic(name)?;
-        if rights
+        let authorizer = call.rights().needing(Needs::on_topic(AclOperation::Write));
+        authorizer.topic(name)?;
+        if authorizer
             .broker
             .image(|image| image.topic_named(name).is_none())
         {
-            rights.needing(Needs::CREATE).topic(name)?;
+            authorizer.needing(Needs::CREATE).topic(name)?;
         }
     }
     Ok(())
 }
 
-/// Only a broker itself knows its data directory. Kafka's admin client sends a broker's settings to that broker.
-fn check_cordon(
+/// Checks that a new value of `cordoned.log.dirs` is empty, `*`, or this broker's data directory.
+///
+/// Only the broker itself can check a path. Kafka's admin client sends a broker's settings to that
+/// broker.
+fn check_cordon/*>check_cordoned_log_dirs*/(
     call: &Call,
     resource: &ConfigResource,
     changes: &[ConfigChange],
@@ -191,7 +205,7 @@ fn check_cordon(
     let ConfigResource::Broker(node) = resource else {
         return Ok(());
     };
-    let adds = |change: &&ConfigChange| {
+    let adds_value = |change: &&ConfigChange| {
         matches!(
             change.operation,
             ConfigOperation::Set | ConfigOperation::Append
@@ -199,13 +213,13 @@ fn check_cordon(
     };
     let cordons = changes
         .iter()
-        .filter(adds)
+        .filter(adds_value)
         .filter(|change| change.name == "cordoned.log.dirs");
     for value in cordons.filter_map(|change| change.value.as_deref()) {
-        let why = match value.trim() {
+        let message = match value.trim() {
             "" | "*" => continue,
             _ if *node != call.context.broker.node() => {
-                format!("only broker {node} knows its data directory: ask it, or use *")
+                format!("only broker {node} can check its path: send the request there, or use *")
             }
             dir if Path::new(dir) == Path::new(&directory(call)) => continue,
             _ => format!(
@@ -215,14 +229,16 @@ fn check_cordon(
         };
         return Err(Fault::new(
             ErrorCode::INVALID_REQUEST,
-            format!("cordoned.log.dirs: {why}"),
+            format!("cordoned.log.dirs: {message}"),
         ));
     }
     Ok(())
 }
 
-fn resource(call: &Call, asked: &Asked<'_>) -> Result<ConfigResource, Fault> {
-    match (asked.kind, asked.name) {
+/// Resolves the type and name of a config resource. An empty broker name means the defaults of all
+/// brokers.
+fn resource/*>parse_resource*/(call: &Call, requested: &Asked<'_>) -> Result<ConfigResource, Fault> {
+    match (requested.kind, requested.name) {
         (TOPIC, name) => Ok(ConfigResource::Topic(name.to_owned())),
         (BROKER, "") => Ok(ConfigResource::Brokers),
         (BROKER, name) => {
@@ -230,6 +246,6 @@ fn resource(call: &Call, asked: &Asked<'_>) -> Result<ConfigResource, Fault> {
             Ok(ConfigResource::Broker(node))
         }
         (GROUP, name) => Ok(ConfigResource::Group(name.to_owned())),
-        (kind, _) => Err(unknown_kind(kind)),
+        (resource_type, _) => Err(unknown_kind(resource_type)),
     }
 }

@@ -18,26 +18,32 @@ use corelog_wire::kafka::{
 use super::create_topics::spec;
 use super::mutations;
 
-/// A page of the list ends with the topic that reaches this size.
+/// The target size of one page of mirrored topics. A page ends with the topic that reaches it.
 const PAGE_BYTES: usize = 1 << 20;
-/// Of a listed topic, beside its name and its note.
-const TOPIC_BYTES: usize = 128;
-/// Of a described partition with its report, beside its detail.
-const PARTITION_BYTES: usize = 2 << 10;
+/// The estimated size of a listed topic, excluding its name and its note.
+const TOPIC_BYTES/*>LISTED_TOPIC_BYTES*/: usize = 128;
+/// The estimated size of a described partition with its report, excluding its detail.
+const PARTITION_BYTES/*>DESCRIBED_PARTITION_BYTES*/: usize = 2 << 10;
+/// The memory reserved for handling a request, as a multiple of the size of its body.
+const REQUEST_MEMORY_FACTOR: usize = 8;
 
+/// One page of the list of mirrored topics.
 #[derive(Default)]
-struct Page {
-    /// Name, id, number of partitions, and target.
+struct Page/*>MirrorListPage*/ {
+    /// The name, id, partition count and mirror target of each topic.
     topics: Vec<(String, TopicId, u32, MirrorTarget)>,
-    next: Option<String>,
+    /// The topic with which the next page starts, or `None` on the last page.
+    next/*>next_topic*/: Option<String>,
 }
 
+/// Handles AlterMirror: creates mirrored topics, changes their targets, lists them and describes
+/// their partitions, in that order.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterMirrorRequest::decode(call.version, call.body())?;
-    if let Err(fault) = check(call, &request).await {
+    if let Err(error) = check(call, &request).await {
         return Ok(call.reply(&AlterMirrorResponse {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         }));
     }
@@ -46,12 +52,12 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .pools()
         .take_work(work_bytes(call, &request))
         .await;
-    let creations = request.creations.iter().map(|new| creation(call, &new));
+    let creations = request.creations.iter().map(|requested| creation(call, &requested));
     let created = alter(call, creations.collect(), request.timeout_ms).await;
-    let changes = request.changes.iter().map(|asked| change(call, &asked));
+    let changes = request.changes.iter().map(|requested| change(call, &requested));
     let changed = alter(call, changes.collect(), request.timeout_ms).await;
     let changed: Vec<_> = (changed.into_iter().zip(request.changes.iter()))
-        .map(|(outcome, asked)| outcome.and_then(|()| target_after(call, &asked)))
+        .map(|(outcome, requested)| outcome.and_then(|()| target_after(call, &requested)))
         .collect();
     let page = request
         .list_from
@@ -66,99 +72,113 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             partitions: *partitions,
             target: MirrorTargetData::of(target),
         });
-    let standings = describe(call, &request).await;
+    let statuses = describe(call, &request).await;
     let reply = call.reply(&AlterMirrorResponse {
         creations: created.iter().map(creation_result).collect(),
         changes: changed.iter().map(change_result).collect(),
         topics: topics.collect(),
         list_next: page.next.as_deref(),
-        partitions: standings.iter().map(partition_result).collect(),
+        partitions: statuses.iter().map(partition_result).collect(),
         ..Default::default()
     });
     Ok(reply.holding(credit))
 }
 
-async fn check(call: &Call, request: &AlterMirrorRequest<'_>) -> Result<(), Fault> {
+/// Rejects a request with too many items. Before a listing, confirms with the controller quorum
+/// that this node's metadata is current.
+async fn check/*>check_request*/(call: &Call, request: &AlterMirrorRequest<'_>) -> Result<(), Fault> {
     let count = request.creations.len().max(request.changes.len());
     let count_max = AlterMirrorRequest::PARTS_MAX;
     if count.max(request.partitions.len()) > count_max {
-        let why = format!("one request names at most {count_max} topics or partitions");
-        return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+        let message = format!("one request names at most {count_max} topics or partitions");
+        return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
     }
-    // Commands lift fences by this list, so a node that is cut off must not give an old one.
+    // Commands lift fences based on this list, so an isolated node must not return a stale one.
     if request.list_from.is_some() && !call.context.broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
     Ok(())
 }
 
-fn work_bytes(call: &Call, request: &AlterMirrorRequest<'_>) -> u64 {
-    let details = request.partitions.iter().filter(|p| p.partition == 0);
-    let bytes = 8 * call.body().len()
+/// Estimates the memory to reserve for an AlterMirror request and its response.
+fn work_bytes/*>estimate_memory_bytes*/(call: &Call, request: &AlterMirrorRequest<'_>) -> u64 {
+    let details = request.partitions.iter().filter(|requested| requested.partition == 0);
+    let bytes = REQUEST_MEMORY_FACTOR * call.body().len()
         + request.list_from.map_or(0, |_| 2 * PAGE_BYTES)
         + request.partitions.len() * PARTITION_BYTES
         + details.count() * MirrorStanding::DETAIL_BYTES_MAX;
     bytes as u64
 }
 
-fn creation(call: &Call, new: &MirrorCreation<'_>) -> Result<MirrorRequest, Fault> {
-    let rights = call.rights();
-    rights.needing(Needs::on_cluster(ClusterAction)).cluster()?;
-    rights.needing(Needs::CREATE).topic(new.topic.name)?;
+/// Checks the ACLs for creating a mirrored topic, and returns the request for the controller.
+fn creation/*>authorize_creation*/(call: &Call, creation: &MirrorCreation<'_>) -> Result<MirrorRequest, Fault> {
+    let authorizer = call.rights();
+    authorizer.needing(Needs::on_cluster(ClusterAction)).cluster()?;
+    authorizer.needing(Needs::CREATE).topic(creation.topic.name)?;
     Ok(MirrorRequest::Create(
-        spec(&new.topic),
-        wanted(&new.target)?,
+        spec(&creation.topic),
+        wanted(&creation.target)?,
     ))
 }
 
-fn change(call: &Call, asked: &MirrorChange<'_>) -> Result<MirrorRequest, Fault> {
+/// Checks the ACLs for changing a topic's mirror target, and returns the request for the
+/// controller.
+fn change/*>authorize_change*/(call: &Call, requested: &MirrorChange<'_>) -> Result<MirrorRequest, Fault> {
     call.rights().needing(Needs::on_cluster(Alter)).cluster()?;
-    Ok(MirrorRequest::Set(asked.topic_id, wanted(&asked.target)?))
+    Ok(MirrorRequest::Set(requested.topic_id, wanted(&requested.target)?))
 }
 
-fn wanted(target: &MirrorTargetData<'_>) -> Result<MirrorTarget, Fault> {
+/// Converts a mirror target from its wire form. Fails if its role is unknown.
+fn wanted/*>parse_target*/(target: &MirrorTargetData<'_>) -> Result<MirrorTarget, Fault> {
     let unknown = || Fault::new(ErrorCode::INVALID_REQUEST, "there is no such role");
     target.to_target().ok_or_else(unknown)
 }
 
-async fn alter(
+/// Sends the valid parts to the controller, subject to the mutation quota. Returns one outcome per
+/// part.
+async fn alter/*>submit_to_controller*/(
     call: &Call,
     mut parts: Vec<Result<MirrorRequest, Fault>>,
     timeout_ms: i32,
 ) -> Vec<Result<(), Fault>> {
-    let mutations = mutations::admit(call, &mut parts, false);
-    let asked = good(&parts);
-    let count = asked.len();
-    let asked = AdminRequest::Mirror(asked);
-    let outcomes = merge(
-        parts,
-        admin(call, asked, limit(timeout_ms), count, done).await,
+    let quota = mutations::admit(call, &mut parts, false);
+        let valid = good(&parts);
+        let count = valid.len();
+        let admin_request = AdminRequest::Mirror(valid);
+        let outcomes = merge(
+            parts,
+            admin(call, admin_request, limit(timeout_ms), count, done).await,
     );
-    mutations.charge(&outcomes);
+    quota.charge(&outcomes);
     outcomes
 }
 
-/// The target that a committed change has made. This node may not have it yet, or may have a later one. The client
-/// then repeats the change, and the controller says whether it still stands.
-fn target_after(call: &Call, asked: &MirrorChange<'_>) -> Result<MirrorTarget, Fault> {
+/// Returns the mirror target that a committed change has produced.
+///
+/// # Errors
+/// A timeout if this node doesn't have that revision yet, or has a later one. The client then
+/// repeats the change, and the controller reports whether it is still in effect.
+fn target_after/*>target_after_change*/(call: &Call, requested: &MirrorChange<'_>) -> Result<MirrorTarget, Fault> {
     let broker = &call.context.broker;
-    let target = broker.image(|image| image.topic(asked.topic_id)?.mirror().cloned());
-    let made = target.filter(|has| has.revision == asked.target.revision.saturating_add(1));
-    Ok(made.ok_or(Error::TimedOut)?)
+    let target = broker.image(|image| image.topic(requested.topic_id)?.mirror().cloned());
+    let changed = target.filter(|current| current.revision == requested.target.revision.saturating_add(1));
+    Ok(changed.ok_or(Error::TimedOut)?)
 }
 
-fn list(call: &Call, from: &str) -> Page {
-    let rights = call.rights();
+/// Returns one page of the mirrored topics that the client may describe, in order of name, starting
+/// at `first_topic`.
+fn list/*>list_mirrors*/(call: &Call, first_topic: &str) -> Page {
+    let authorizer = call.rights();
     let mut page = Page::default();
     let mut bytes = 0;
     call.context.broker.image(|image| {
         let topics = image
             .topics()
-            .skip_while(|topic| topic.name.as_str() < from);
+            .skip_while(|topic| topic.name.as_str() < first_topic);
         let mirrors = topics.filter_map(|topic| Some((topic, topic.mirror()?)));
-        let seen =
-            mirrors.filter(|(topic, _)| rights.sees(image, ResourceType::Topic, &topic.name));
-        for (topic, target) in seen {
+        let visible =
+            mirrors.filter(|(topic, _)| authorizer.sees(image, ResourceType::Topic, &topic.name));
+        for (topic, target) in visible {
             let name = topic.name.clone();
             if bytes >= PAGE_BYTES {
                 page.next = Some(name);
@@ -172,27 +192,31 @@ fn list(call: &Call, from: &str) -> Page {
     page
 }
 
-async fn describe(
+/// Returns the mirror status of each requested partition, in order.
+async fn describe/*>describe_partitions*/(
     call: &Call,
     request: &AlterMirrorRequest<'_>,
 ) -> Vec<Result<MirrorStanding, Fault>> {
     let keys = request.partitions.iter();
-    let keys = keys.map(|asked| key_of(call, asked.topic, asked.partition).map_err(Fault::from));
+    let keys = keys.map(|requested| key_of(call, requested.topic, requested.partition).map_err(Fault::from));
     let keys: Vec<_> = keys.collect();
-    let standings = call.context.broker.mirror_standings(good(&keys)).await;
-    merge(keys, standings)
+    let statuses = call.context.broker.mirror_standings(good(&keys)).await;
+    merge(keys, statuses)
 }
 
+/// Builds the response entry for the creation of one mirrored topic.
 fn creation_result(outcome: &Result<(), Fault>) -> MirrorCreationResult<'_> {
     match outcome {
         Ok(()) => MirrorCreationResult::default(),
-        Err(fault) => MirrorCreationResult {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+        Err(error) => MirrorCreationResult {
+            error_code: error.code,
+            error_message: error.message.as_deref(),
         },
     }
 }
 
+/// Builds the response entry for one change of a target: its new revision and generation, or the
+/// error.
 fn change_result(outcome: &Result<MirrorTarget, Fault>) -> MirrorChangeResult<'_> {
     match outcome {
         Ok(target) => MirrorChangeResult {
@@ -200,20 +224,21 @@ fn change_result(outcome: &Result<MirrorTarget, Fault>) -> MirrorChangeResult<'_
             generation: target.generation,
             ..Default::default()
         },
-        Err(fault) => MirrorChangeResult {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+        Err(error) => MirrorChangeResult {
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         },
     }
 }
 
+/// Builds the response entry for one described partition.
 fn partition_result(outcome: &Result<MirrorStanding, Fault>) -> MirrorPartitionResult<'_> {
     match outcome {
-        Ok(standing) => MirrorPartitionResult::of(standing),
-        Err(fault) => MirrorPartitionResult {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+        Ok(status) => MirrorPartitionResult::of(status),
+        Err(error) => MirrorPartitionResult {
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         },
     }

@@ -1,6 +1,8 @@
-//! AlterReplicaLogDirs: a node has one data directory, so a replica can only be asked to stay there.
+//! AlterReplicaLogDirs. A node has one data directory, so the only valid request leaves a replica
+//! where it is.
 //!
-//! `kafka-reassign-partitions` asks for that, because its rollback plan names each replica's directory.
+//! `kafka-reassign-partitions` sends such requests, because its rollback plan names each replica's
+//! directory.
 
 use std::path::Path;
 
@@ -14,21 +16,25 @@ use corelog_wire::kafka::{
 
 use super::describe_log_dirs::directory;
 
+/// Handles AlterReplicaLogDirs. Moves nothing, and succeeds for local replicas if the path is this
+/// node's data directory.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterReplicaLogDirsRequest::decode(call.version, call.body())?;
-    let own = directory(call);
+    let local_dir = directory(call);
     let mut results = Vec::new();
     for dir in request.dirs.iter() {
-        let is_own = Path::new(dir.path) == Path::new(&own);
+        let is_local_dir = Path::new(dir.path) == Path::new(&local_dir);
         for topic in dir.topics.iter() {
             let result = |partition_index| AlterReplicaLogDirPartitionResult {
                 partition_index,
-                error_code: match is_own {
-                    false => ErrorCode::LOG_DIR_NOT_FOUND,
-                    true if has_replica(call, topic.name, partition_index) => ErrorCode::NONE,
-                    // The tool asks again, because the reassignment may not have reached this node yet.
-                    true => ErrorCode::REPLICA_NOT_AVAILABLE,
-                },
+                                error_code: if !is_local_dir {
+                                    ErrorCode::LOG_DIR_NOT_FOUND
+                                } else if has_replica(call, topic.name, partition_index) {
+                                    ErrorCode::NONE
+                                } else {
+                    // The reassignment may not have reached this node yet. The tool retries.
+                                    ErrorCode::REPLICA_NOT_AVAILABLE
+                                },
             };
             results.push(AlterReplicaLogDirTopicResult {
                 topic_name: topic.name,
@@ -42,7 +48,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn has_replica(call: &Call, topic: &str, index: i32) -> bool {
+/// Returns whether the metadata assigns a replica of the partition to this node.
+fn has_replica/*>has_local_replica*/(call: &Call, topic: &str, index: i32) -> bool {
     let broker = &call.context.broker;
     broker.image(|image| {
         let topic = image.topic_named(topic);

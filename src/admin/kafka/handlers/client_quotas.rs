@@ -13,17 +13,30 @@ use corelog_wire::kafka::{
 
 use super::policy::{change, check_count, each_told, invalid, refusal};
 
-/// By entity type, the name that an entity must have. None is any name, or the default.
-type Filter<'a> = BTreeMap<&'a str, Option<QuotaName>>;
+/// The match type of a filter component that selects the entity with the given name.
+const MATCH_EXACT: i8 = 0;
+/// The match type of a filter component that selects the default entity.
+const MATCH_DEFAULT: i8 = 1;
+/// The match type of a filter component that selects every entity of its type.
+const MATCH_ANY: i8 = 2;
+/// The memory reserved for a describe response, as a multiple of the size of all stored quotas.
+const DESCRIBE_MEMORY_FACTOR: u64 = 4;
+/// The length at which an unknown quota key is truncated in an error message.
+const QUOTED_KEY_BYTES_MAX: usize = 100;
 
+/// The name that a quota entity must have, by entity type. `None` matches any name, and the
+/// default.
+type Filter/*>QuotaFilter*/<'a> = BTreeMap<&'a str, Option<QuotaName>>;
+
+/// Handles DescribeClientQuotas: returns the quotas of the entities that match a filter.
 pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeClientQuotasRequest::decode(call.version, call.body())?;
     let filter = match filter(&request) {
         Ok(filter) => filter,
-        Err(fault) => {
+        Err(error) => {
             return Ok(call.reply(&DescribeClientQuotasResponse {
-                error_code: fault.code,
-                error_message: fault.message.as_deref(),
+                error_code: error.code,
+                error_message: error.message.as_deref(),
                 entries: None,
                 ..Default::default()
             }));
@@ -31,24 +44,25 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     };
     let broker = &call.context.broker;
     let bytes = broker.image(|image| image.quotas().bytes());
-    let credit = call.session.pools().take_work(bytes as u64 * 4).await;
-    let is_asked = |entity: &QuotaEntity| {
-        let matching = entity.parts().filter(|(kind, name)| {
-            let asked = filter.get(kind);
-            asked.is_some_and(|asked| asked.as_ref().is_none_or(|asked| asked == *name))
+    let credit = call.session.pools().take_work(bytes as u64 * DESCRIBE_MEMORY_FACTOR).await;
+    let matches_filter = |entity: &QuotaEntity| {
+        let matching = entity.parts().filter(|(entity_type, name)| {
+            let required = filter.get(entity_type);
+            required.is_some_and(|required| required.as_ref().is_none_or(|required| required == *name))
         });
+        // A strict filter also excludes entities with types that it doesn't name.
         matching.count() == filter.len()
             && (!request.strict || entity.parts().count() == filter.len())
     };
-    let found: Vec<(QuotaEntity, QuotaLimits)> = broker.image(|image| {
-        let found = image.quotas().iter().filter(|(entity, _)| is_asked(entity));
-        found
+    let quotas: Vec<(QuotaEntity, QuotaLimits)> = broker.image(|image| {
+        let quotas = image.quotas().iter().filter(|(entity, _)| matches_filter(entity));
+        quotas
             .map(|(entity, limits)| (entity.clone(), limits.clone()))
             .collect()
     });
     let response = DescribeClientQuotasResponse {
         entries: Some(
-            found
+            quotas
                 .iter()
                 .map(|(entity, limits)| entry(entity, limits))
                 .collect(),
@@ -58,6 +72,8 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     Ok(call.reply(&response).holding(credit))
 }
 
+/// Handles AlterClientQuotas: validates each entity's changes, and sends the valid ones to the
+/// controller.
 pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterClientQuotasRequest::decode(call.version, call.body())?;
     let count = request.entries.len();
@@ -65,7 +81,7 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let outcomes = match check_count(count) {
         Ok(()) => {
             let mut parts =
-                refuse_repeated(request.entries.iter().map(|e| quota_change(&e)).collect());
+                refuse_repeated(request.entries.iter().map(|entry| quota_change(&entry)).collect());
             refuse_too_new(call, &mut parts).await;
             let request = |changes| PolicyRequest::AlterQuotas {
                 changes,
@@ -73,14 +89,14 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
             };
             Ok(change(call, parts, request).await)
         }
-        Err(fault) => Err(fault),
+        Err(error) => Err(error),
     };
     let results = request.entries.iter().zip(each_told(&outcomes, count));
     let results = results.map(
-        |(asked, (error_code, error_message))| AlterClientQuotasResult {
+        |(entry, (error_code, error_message))| AlterClientQuotasResult {
             error_code,
             error_message,
-            entity: asked.entity,
+            entity: entry.entity,
         },
     );
     Ok(call.reply(&AlterClientQuotasResponse {
@@ -89,26 +105,27 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn filter<'a>(request: &DescribeClientQuotasRequest<'a>) -> Result<Filter<'a>, Fault> {
+/// Converts and validates the filter of a DescribeClientQuotas request.
+fn filter/*>parse_filter*/<'a>(request: &DescribeClientQuotasRequest<'a>) -> Result<Filter<'a>, Fault> {
     let mut filter = Filter::new();
     for component in request.components.iter() {
-        let kind = component.entity_type;
+        let entity_type = component.entity_type;
         let name = match (component.match_type, component._match) {
-            _ if kind.is_empty() => return Err(invalid("an entity type is empty")),
-            (0, name @ Some(_)) | (1, name @ None) => Some(entity_name(kind, name)),
-            (2, None) => None,
+            _ if entity_type.is_empty() => return Err(invalid("an entity type is empty")),
+            (MATCH_EXACT, name @ Some(_)) | (MATCH_DEFAULT, name @ None) => Some(entity_name(entity_type, name)),
+            (MATCH_ANY, None) => None,
             _ => {
                 return Err(invalid(
                     "match type 0 needs a name, and types 1 and 2 take none",
                 ));
             }
         };
-        if ![QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].contains(&kind) {
-            let why = "the entity types are user, client-id and ip";
-            return Err(Fault::new(ErrorCode::UNSUPPORTED_VERSION, why));
+        if ![QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].contains(&entity_type) {
+            let message = "the entity types are user, client-id and ip";
+            return Err(Fault::new(ErrorCode::UNSUPPORTED_VERSION, message));
         }
-        if filter.insert(kind, name).is_some() {
-            return Err(invalid(format!("the entity type {kind} is named twice")));
+        if filter.insert(entity_type, name).is_some() {
+            return Err(invalid(format!("the entity type {entity_type} is named twice")));
         }
     }
     if filter.contains_key(QuotaEntity::IP) && filter.len() > 1 {
@@ -118,17 +135,19 @@ fn filter<'a>(request: &DescribeClientQuotasRequest<'a>) -> Result<Filter<'a>, F
     }
 }
 
-/// An address is stored in one spelling.
-fn entity_name(kind: &str, name: Option<&str>) -> QuotaName {
+/// Returns an entity's name as it is stored: an IP address gets its canonical spelling, and `None`
+/// is the default entity.
+fn entity_name/*>canonical_entity_name*/(entity_type: &str, name: Option<&str>) -> QuotaName {
     let address = name
-        .filter(|_| kind == QuotaEntity::IP)
+        .filter(|_| entity_type == QuotaEntity::IP)
         .and_then(|name| name.parse().ok());
     let address = address.and_then(|address| QuotaEntity::of_address(Some(address)).ip);
     address.unwrap_or_else(|| name.into())
 }
 
-/// The controller may run a version that can't read a change, so this node refuses it.
-async fn refuse_too_new(call: &Call, parts: &mut [Result<QuotaChange, Fault>]) {
+/// Replaces with an error each change that needs a higher feature level than the cluster has. This
+/// node must check, because the controller may run a version that can't decode the change.
+async fn refuse_too_new/*>reject_above_feature_level*/(call: &Call, parts: &mut [Result<QuotaChange, Fault>]) {
     let broker = &call.context.broker;
     let check = |change: &QuotaChange| change.check_level(broker.image(|image| image.level()));
     if parts.iter().flatten().any(|change| check(change).is_err()) {
@@ -142,7 +161,8 @@ async fn refuse_too_new(call: &Call, parts: &mut [Result<QuotaChange, Fault>]) {
     }
 }
 
-fn entry<'a>(entity: &'a QuotaEntity, limits: &QuotaLimits) -> ClientQuotaEntry<'a> {
+/// Builds an entity's entry in a DescribeClientQuotas response.
+fn entry/*>quota_entry*/<'a>(entity: &'a QuotaEntity, limits: &QuotaLimits) -> ClientQuotaEntry<'a> {
     let parts = entity.parts().map(|(entity_type, name)| ClientQuotaEntity {
         entity_type,
         entity_name: name.as_str(),
@@ -157,9 +177,10 @@ fn entry<'a>(entity: &'a QuotaEntity, limits: &QuotaLimits) -> ClientQuotaEntry<
     }
 }
 
-fn quota_change(asked: &AlterClientQuotasEntry<'_>) -> Result<QuotaChange, Fault> {
+/// Converts and validates one entry of an AlterClientQuotas request.
+fn quota_change/*>parse_quota_change*/(entry: &AlterClientQuotasEntry<'_>) -> Result<QuotaChange, Fault> {
     let mut entity = QuotaEntity::default();
-    for part in asked.entity.iter() {
+    for part in entry.entity.iter() {
         let name = match part.entity_type {
             QuotaEntity::USER => &mut entity.user,
             QuotaEntity::CLIENT_ID => &mut entity.client_id,
@@ -181,14 +202,14 @@ fn quota_change(asked: &AlterClientQuotasEntry<'_>) -> Result<QuotaChange, Fault
         }
     }
     let mut values = Vec::new();
-    for op in asked.ops.iter() {
+    for op in entry.ops.iter() {
         match QuotaKind::of_key(op.key) {
             Some(kind) => values.push((kind, (!op.remove).then_some(op.value))),
-            // It is not there, as the client wants.
+            // Removing an unknown quota succeeds, because it is already absent.
             None if op.remove => {}
             None => {
                 let keys = QuotaKind::ALL.map(QuotaKind::key).join(", ");
-                let key = &op.key[..op.key.floor_char_boundary(100)];
+                let key = &op.key[..op.key.floor_char_boundary(QUOTED_KEY_BYTES_MAX)];
                 return Err(invalid(format!(
                     "there is no quota {key:?}: use one of {keys}"
                 )));
@@ -200,8 +221,9 @@ fn quota_change(asked: &AlterClientQuotasEntry<'_>) -> Result<QuotaChange, Fault
     Ok(change)
 }
 
-/// Clients match results by entity. Two changes of one entity would have one result, so neither is made.
-fn refuse_repeated(mut parts: Vec<Result<QuotaChange, Fault>>) -> Vec<Result<QuotaChange, Fault>> {
+/// Replaces with an error all changes of an entity that is named more than once. Clients match
+/// results by entity, so two changes would share one result.
+fn refuse_repeated/*>reject_duplicate_entities*/(mut parts: Vec<Result<QuotaChange, Fault>>) -> Vec<Result<QuotaChange, Fault>> {
     let entities = parts.iter().flatten().map(|change| &change.entity);
     let repeated = corelog_cluster::repeated(entities);
     let repeated: Vec<QuotaEntity> = repeated.into_iter().cloned().collect();

@@ -1,7 +1,7 @@
 //! ConsumerGroupDescribe (KIP-848).
 
 use corelog_coordinator::groups::{
-    DescribedConsumer, DescribedConsumerMember, Reply as Answer, Request, TopicPartitions,
+    DescribedConsumer, DescribedConsumerMember, Reply as GroupReply, Request, TopicPartitions,
 };
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::ask;
@@ -13,28 +13,35 @@ use corelog_wire::kafka::{
     ErrorCode,
 };
 
+/// Kafka's code for a member that uses the classic protocol.
+const MEMBER_TYPE_CLASSIC: i8 = 0;
+/// Kafka's code for a member that uses the consumer protocol of KIP-848.
+const MEMBER_TYPE_CONSUMER: i8 = 1;
+
+/// Handles ConsumerGroupDescribe. A group is described only if the client may describe all topics
+/// of its members.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ConsumerGroupDescribeRequest::decode(call.version, call.body())?;
-    let mut found = Vec::new();
+    let mut outcomes = Vec::new();
     for group in request.group_ids.iter() {
-        let answer = ask(call, group, Request::DescribeConsumer(group.to_owned())).await;
-        let described = answer.and_then(|answer| {
-            let Answer::DescribedConsumer(described) = answer else {
-                unreachable!("a group is described")
+        let reply = ask(call, group, Request::DescribeConsumer(group.to_owned())).await;
+        let described = reply.and_then(|reply| {
+            let GroupReply::DescribedConsumer(described) = reply else {
+                unreachable!("a describe request gets a description")
             };
             call.rights()
                 .topics(described.members.iter().flat_map(topics))?;
             Ok(described)
         });
-        found.push((group, described));
+        outcomes.push((group, described));
     }
-    let asked = request.include_authorized_operations;
-    let groups = found
+    let include_operations = request.include_authorized_operations;
+    let groups = outcomes
         .iter()
-        .map(|(group_id, found)| DescribedConsumerGroup {
+        .map(|(group_id, outcome)| DescribedConsumerGroup {
             group_id,
-            authorized_operations: operations::of_described(call, asked, group_id, found),
-            ..row(found)
+            authorized_operations: operations::of_described(call, include_operations, group_id, outcome),
+            ..row(outcome)
         });
     Ok(call.reply(&ConsumerGroupDescribeResponse {
         groups: groups.collect(),
@@ -42,8 +49,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// All that the description of a member names. A topic that is gone has no name.
-fn topics(member: &DescribedConsumerMember) -> impl Iterator<Item = &str> {
+/// Returns the topics of a member's subscription, assignment and target assignment. Skips deleted
+/// topics, whose names are empty.
+fn topics/*>member_topic_names*/(member: &DescribedConsumerMember) -> impl Iterator<Item = &str> {
     let assigned = member.assigned.iter().chain(&member.target);
     let names = member
         .topics
@@ -52,8 +60,9 @@ fn topics(member: &DescribedConsumerMember) -> impl Iterator<Item = &str> {
     names.map(String::as_str).filter(|name| !name.is_empty())
 }
 
-fn row(found: &Result<DescribedConsumer, ErrorCode>) -> DescribedConsumerGroup<'_> {
-    match found {
+/// Builds a group's entry in the response, except for its id and authorized operations.
+fn row/*>group_result*/(outcome: &Result<DescribedConsumer, ErrorCode>) -> DescribedConsumerGroup<'_> {
+    match outcome {
         Ok(described) => DescribedConsumerGroup {
             group_state: described.state,
             group_epoch: described.epoch,
@@ -75,7 +84,8 @@ fn row(found: &Result<DescribedConsumer, ErrorCode>) -> DescribedConsumerGroup<'
     }
 }
 
-fn member(member: &DescribedConsumerMember) -> ConsumerGroupDescribeMember<'_> {
+/// Builds a member's entry in a ConsumerGroupDescribe response.
+fn member/*>member_to_wire*/(member: &DescribedConsumerMember) -> ConsumerGroupDescribeMember<'_> {
     ConsumerGroupDescribeMember {
         member_id: &member.id,
         instance_id: member.instance.as_deref(),
@@ -87,11 +97,12 @@ fn member(member: &DescribedConsumerMember) -> ConsumerGroupDescribeMember<'_> {
         subscribed_topic_regex: member.pattern.as_deref(),
         assignment: assignment(&member.assigned),
         target_assignment: assignment(&member.target),
-        member_type: if member.classic { 0 } else { 1 },
+        member_type: if member.classic { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER },
     }
 }
 
-fn assignment(topics: &[TopicPartitions]) -> ConsumerGroupDescribeAssignment<'_> {
+/// Converts a member's current or target assignment for the response.
+fn assignment/*>assignment_to_wire*/(topics: &[TopicPartitions]) -> ConsumerGroupDescribeAssignment<'_> {
     let topics = topics.iter();
     ConsumerGroupDescribeAssignment {
         topic_partitions: topics

@@ -1,4 +1,4 @@
-//! CreatePartitions: a topic gets more.
+//! CreatePartitions: adds partitions to existing topics.
 
 use corelog_base::NodeId;
 use corelog_broker::AdminRequest;
@@ -14,6 +14,8 @@ use corelog_wire::kafka::{
 
 use super::mutations;
 
+/// Handles CreatePartitions: has the controller raise each topic's partition count, subject to the
+/// mutation quota.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = CreatePartitionsRequest::decode(call.version, call.body())?;
     let repeated = repeated(request.topics.iter().map(|topic| topic.name));
@@ -22,33 +24,33 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .map(|topic| {
             if repeated.contains(topic.name) {
-                let why = "the topic is named twice";
-                return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+                let message = "the topic is named twice";
+                return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
             }
             call.rights().topic(topic.name)?;
             Ok(wanted(&topic))
         })
         .collect();
-    let mutations = mutations::admit(call, &mut parts, request.validate_only);
+    let quota = mutations::admit(call, &mut parts, request.validate_only);
     let topics = good(&parts);
     let count = topics.len();
-    let asked = AdminRequest::AddPartitions {
+    let admin_request = AdminRequest::AddPartitions {
         topics,
         validate_only: request.validate_only,
     };
-    let outcomes = admin(call, asked, limit(request.timeout_ms), count, done).await;
+    let outcomes = admin(call, admin_request, limit(request.timeout_ms), count, done).await;
     let outcomes = merge(parts, outcomes);
-    mutations.charge(&outcomes);
+    quota.charge(&outcomes);
     let results = request.topics.iter().zip(&outcomes);
     let results = results.map(|(topic, outcome)| CreatePartitionsTopicResult {
         name: topic.name,
         error_code: outcome
             .as_ref()
-            .map_or_else(|fault| fault.code, |()| ErrorCode::NONE),
+            .map_or_else(|error| error.code, |()| ErrorCode::NONE),
         error_message: outcome
             .as_ref()
             .err()
-            .and_then(|fault| fault.message.as_deref()),
+            .and_then(|error| error.message.as_deref()),
     });
     Ok(call.reply(&CreatePartitionsResponse {
         results: results.collect(),
@@ -56,10 +58,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn wanted(topic: &CreatePartitionsTopic<'_>) -> NewPartitions {
-    let assignments = topic.assignments.iter().flat_map(|all| all.iter());
-    let nodes = |a: corelog_wire::kafka::CreatePartitionsAssignment<'_>| {
-        a.broker_ids.iter().map(NodeId).collect()
+/// Converts one topic of the request: its new partition count, and any manual replica assignments.
+fn wanted/*>parse_new_partitions*/(topic: &CreatePartitionsTopic<'_>) -> NewPartitions {
+    let assignments = topic.assignments.iter().flat_map(|list| list.iter());
+    let nodes = |assignment: corelog_wire::kafka::CreatePartitionsAssignment<'_>| {
+        assignment.broker_ids.iter().map(NodeId).collect()
     };
     NewPartitions {
         topic: topic.name.to_owned(),

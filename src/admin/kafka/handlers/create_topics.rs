@@ -16,6 +16,8 @@ use corelog_wire::kafka::{
 
 use super::mutations;
 
+/// Handles CreateTopics: has the controller create each topic, subject to the mutation quota, and
+/// returns its id and configs.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = CreateTopicsRequest::decode(call.version, call.body())?;
     let repeated = repeated(request.topics.iter().map(|topic| topic.name));
@@ -24,33 +26,33 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .map(|topic| {
             if repeated.contains(topic.name) {
-                let why = "the topic is named twice";
-                return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+                let message = "the topic is named twice";
+                return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
             }
             call.rights().topic(topic.name)?;
             Ok(spec(&topic))
         })
         .collect();
-    let mutations = mutations::admit(call, &mut parts, request.validate_only);
-    let asked = AdminRequest::CreateTopics {
+    let quota = mutations::admit(call, &mut parts, request.validate_only);
+    let admin_request = AdminRequest::CreateTopics {
         topics: good(&parts),
         validate_only: request.validate_only,
     };
     let count = parts.iter().flatten().count();
     let outcomes = admin(
         call,
-        asked,
+        admin_request,
         limit(request.timeout_ms),
         count,
         |reply| match reply {
             AdminReply::Created(outcomes) => outcomes,
-            _ => unreachable!("created topics answer their creation"),
+            _ => unreachable!("the reply to CreateTopics lists the created topics"),
         },
     )
     .await;
     let outcomes = merge(parts, outcomes);
-    mutations.charge(&outcomes);
-    let described: Vec<Vec<DescribedConfig>> = outcomes.iter().map(|o| describe(call, o)).collect();
+    quota.charge(&outcomes);
+    let described: Vec<Vec<DescribedConfig>> = outcomes.iter().map(|outcome| describe(call, outcome)).collect();
     let topics = request.topics.iter().zip(outcomes.iter().zip(&described));
     let topics = topics.map(|(topic, (outcome, described))| match outcome {
         Ok(created) if !sees_configs(call, topic.name) => CreatableTopicResult {
@@ -67,10 +69,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             configs: Some(described.iter().map(row).collect()),
             ..Default::default()
         },
-        Err(fault) => CreatableTopicResult {
+        Err(error) => CreatableTopicResult {
             name: topic.name,
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         },
     });
@@ -80,15 +82,17 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn sees_configs(call: &Call, name: &str) -> bool {
+/// Returns whether the client has DescribeConfigs on the topic `name`.
+fn sees_configs/*>may_describe_configs*/(call: &Call, name: &str) -> bool {
     let needs = Needs::on_topic(AclOperation::DescribeConfigs);
-    let rights = call.rights().needing(needs);
+    let authorizer = call.rights().needing(needs);
     let broker = &call.context.broker;
-    broker.image(|image| rights.sees(image, ResourceType::Topic, name))
+    broker.image(|image| authorizer.sees(image, ResourceType::Topic, name))
 }
 
-/// What the topic obeys, or would if it were created.
-fn describe(call: &Call, outcome: &Result<CreatedTopic, Fault>) -> Vec<DescribedConfig> {
+/// Returns the configs that a created topic has, or that a validated one would have. Empty if the
+/// creation has failed.
+fn describe/*>effective_configs*/(call: &Call, outcome: &Result<CreatedTopic, Fault>) -> Vec<DescribedConfig> {
     let described = outcome.as_ref().ok().map(|created| {
         let broker = &call.context.broker;
         broker.image(|image| image.describe_topic_of(&created.configs))
@@ -96,7 +100,8 @@ fn describe(call: &Call, outcome: &Result<CreatedTopic, Fault>) -> Vec<Described
     described.unwrap_or_default()
 }
 
-fn row(config: &DescribedConfig) -> CreatableTopicConfigs<'_> {
+/// Builds a config's entry in a CreateTopics response.
+fn row/*>config_to_wire*/(config: &DescribedConfig) -> CreatableTopicConfigs<'_> {
     CreatableTopicConfigs {
         name: config.name,
         value: config.value.as_deref(),
@@ -106,12 +111,13 @@ fn row(config: &DescribedConfig) -> CreatableTopicConfigs<'_> {
     }
 }
 
-pub(super) fn spec(topic: &CreatableTopic<'_>) -> TopicSpec {
-    let assignment = |a: CreatableReplicaAssignment<'_>| {
-        let nodes = a.broker_ids.iter().map(NodeId).collect();
-        (PartitionIndex(a.partition_index), nodes)
+/// Converts a topic to create from its wire form, without validating it.
+pub(super) fn spec/*>parse_topic_spec*/(topic: &CreatableTopic<'_>) -> TopicSpec {
+    let assignment = |assigned: CreatableReplicaAssignment<'_>| {
+        let nodes = assigned.broker_ids.iter().map(NodeId).collect();
+        (PartitionIndex(assigned.partition_index), nodes)
     };
-    let config = |c: CreatableTopicConfig<'_>| (c.name.to_owned(), c.value.map(str::to_owned));
+    let config = |entry: CreatableTopicConfig<'_>| (entry.name.to_owned(), entry.value.map(str::to_owned));
     TopicSpec {
         name: topic.name.to_owned(),
         partitions: topic.num_partitions,

@@ -1,4 +1,4 @@
-//! DeleteGroups: groups without members, and all their offsets.
+//! DeleteGroups.
 
 use corelog_coordinator::groups::Request;
 use corelog_front::Reply;
@@ -11,6 +11,7 @@ use corelog_wire::kafka::{
 
 use super::share_offsets::forget;
 
+/// Handles DeleteGroups: deletes each group that has no members, with all its offsets.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteGroupsRequest::decode(call.version, call.body())?;
     let mut results = Vec::new();
@@ -31,12 +32,13 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// Of a share group without members, its places in partitions.
-async fn forget_places(call: &Call, group: &str) -> Result<(), ErrorCode> {
+/// Deletes a share group's state in all its partitions. Fails if the group has members, and does
+/// nothing if it is not a share group.
+async fn forget_places/*>delete_share_state*/(call: &Call, group: &str) -> Result<(), ErrorCode> {
     let described = match described(call, group).await {
-        // A group of another kind, or none: deleting it will say.
+        // The group has another type, or doesn't exist. The deletion itself will report which.
         Err(ErrorCode::GROUP_ID_NOT_FOUND) => return Ok(()),
-        // After any other error the group may have places, and nobody would find them again.
+        // After any other error the group may have state, which its deletion would orphan.
         described => described?,
     };
     if !described.members.is_empty() {

@@ -1,4 +1,4 @@
-//! DeleteRecords: the start of partitions moves forward.
+//! DeleteRecords: advances the log start offset of partitions.
 
 use corelog_base::Offset;
 use corelog_broker::{Error, TrimPart};
@@ -11,9 +11,11 @@ use corelog_wire::kafka::{
     DeleteRecordsResponse, DeleteRecordsTopicResult, ErrorCode,
 };
 
-/// Kafka's name for everything up to the high watermark.
+/// The offset with which a client requests deletion up to the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
+/// Handles DeleteRecords: deletes each partition's records before an offset, and returns its new
+/// log start offset.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteRecordsRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
@@ -22,18 +24,18 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             parts.push(part(call, topic.name, &partition));
         }
     }
-    let starts = call.context.broker.trim(good(&parts)).await;
-    let mut starts = merge(parts, starts).into_iter();
+    let log_starts = call.context.broker.trim(good(&parts)).await;
+    let mut log_starts = merge(parts, log_starts).into_iter();
     let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
-            .zip(&mut starts)
+            .zip(&mut log_starts)
             .map(|(partition, start)| DeleteRecordsPartitionResult {
                 partition_index: partition.partition_index,
                 low_watermark: start.as_ref().map_or(-1, |start| start.0),
-                error_code: start.map_or_else(|fault| fault.code, |_| ErrorCode::NONE),
+                error_code: start.map_or_else(|error| error.code, |_| ErrorCode::NONE),
             })
             .collect(),
     });
@@ -43,8 +45,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// What the broker lives on, and the last value of each key, is nobody's to delete.
-fn permitted(call: &Call, topic: &str) -> Result<(), ErrorCode> {
+/// Checks the ACLs, and that the topic's records may be deleted. Internal topics hold the broker's
+/// own state, and compact-only topics must keep the last value of each key.
+fn permitted/*>check_deletion_allowed*/(call: &Call, topic: &str) -> Result<(), ErrorCode> {
     call.rights().topic(topic)?;
     if is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
@@ -59,7 +62,9 @@ fn permitted(call: &Call, topic: &str) -> Result<(), ErrorCode> {
     }
 }
 
-fn part(call: &Call, topic: &str, partition: &DeleteRecordsPartition) -> Result<TrimPart, Fault> {
+/// Authorizes and validates one partition of a DeleteRecords request, and converts it for the
+/// broker.
+fn part/*>parse_trim_part*/(call: &Call, topic: &str, partition: &DeleteRecordsPartition) -> Result<TrimPart, Fault> {
     permitted(call, topic)?;
     Ok(TrimPart {
         key: key_of(call, topic, partition.partition_index).map_err(Fault::from)?,

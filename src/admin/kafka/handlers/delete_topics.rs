@@ -13,9 +13,10 @@ use corelog_wire::kafka::{
 
 use super::mutations;
 
+/// Handles DeleteTopics: has the controller delete each topic, subject to the mutation quota.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteTopicsRequest::decode(call.version, call.body())?;
-    // Up to version 5 there are names alone.
+    // Up to version 5, the request has only names.
     let topics: Vec<DeleteTopicState<'_>> = match call.version {
         ..=5 => request
             .topic_names
@@ -27,16 +28,16 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             .collect(),
         _ => request.topics.iter().collect(),
     };
-    let mut parts: Vec<Result<TopicId, Fault>> = topics.iter().map(|t| find(call, t)).collect();
-    // Whoever names a topic twice, by name and by id perhaps, is not sure of what is to go.
+    let mut parts: Vec<Result<TopicId, Fault>> = topics.iter().map(|topic| find(call, topic)).collect();
+    // Compare ids, because a request may name one topic both by name and by id.
     let repeated = repeated(parts.iter().flatten().copied());
     for part in &mut parts {
         if part.as_ref().is_ok_and(|id| repeated.contains(id)) {
-            let why = "the topic is named twice";
-            *part = Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+            let message = "the topic is named twice";
+            *part = Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
         }
     }
-    // Named for the answer, before they are gone.
+    // Look up the names for the response before the topics are gone.
     let names: Vec<Option<String>> = call.context.broker.image(|image| {
         let name = |id: &TopicId| image.topic(*id).map(|topic| topic.name.clone());
         parts
@@ -48,13 +49,13 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .map(|part| part.as_ref().map_or(TopicId::ZERO, |id| *id));
     let ids: Vec<TopicId> = ids.collect();
-    let mutations = mutations::admit(call, &mut parts, false);
-    let good = good(&parts);
-    let count = good.len();
-    let asked = AdminRequest::DeleteTopics(good);
-    let outcomes = admin(call, asked, limit(request.timeout_ms), count, done).await;
+    let quota = mutations::admit(call, &mut parts, false);
+    let valid_ids = good(&parts);
+    let count = valid_ids.len();
+    let admin_request = AdminRequest::DeleteTopics(valid_ids);
+    let outcomes = admin(call, admin_request, limit(request.timeout_ms), count, done).await;
     let outcomes = merge(parts, outcomes);
-    mutations.charge(&outcomes);
+    quota.charge(&outcomes);
     let responses = topics.iter().zip(&outcomes).zip(names.iter().zip(&ids));
     let responses = responses.map(|((topic, outcome), (name, id))| DeletableTopicResult {
         name: topic.name.or(name.as_deref()),
@@ -65,11 +66,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         },
         error_code: outcome
             .as_ref()
-            .map_or_else(|fault| fault.code, |()| ErrorCode::NONE),
+            .map_or_else(|error| error.code, |()| ErrorCode::NONE),
         error_message: outcome
             .as_ref()
             .err()
-            .and_then(|fault| fault.message.as_deref()),
+            .and_then(|error| error.message.as_deref()),
     });
     Ok(call.reply(&DeleteTopicsResponse {
         responses: responses.collect(),
@@ -77,7 +78,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn find(call: &Call, topic: &DeleteTopicState<'_>) -> Result<TopicId, Fault> {
+/// Authorizes the deletion of a topic that is given by name or by id, and returns its id.
+fn find/*>resolve_topic_id*/(call: &Call, topic: &DeleteTopicState<'_>) -> Result<TopicId, Fault> {
     let broker = &call.context.broker;
     match topic.name {
         Some(_) if topic.topic_id != TopicId::ZERO => Err(Fault::new(

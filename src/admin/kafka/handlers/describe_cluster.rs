@@ -1,4 +1,4 @@
-//! DescribeCluster.
+//! DescribeCluster, with the extensions for `corelog top`, `cluster health` and `cluster may-stop`.
 
 use corelog_base::NodeId;
 use corelog_broker::{Behind, HealthVerdict, Severity, StopVerdict, Summary};
@@ -13,35 +13,38 @@ use corelog_wire::kafka::{
     DescribeClusterResponse, ErrorCode,
 };
 
-/// Kafka's numbers of endpoints.
-const BROKERS: i8 = 1;
-const CONTROLLERS: i8 = 2;
+/// Kafka's code with which a client requests the brokers' endpoints.
+const BROKERS/*>ENDPOINT_TYPE_BROKERS*/: i8 = 1;
+/// Kafka's code with which a client requests the controllers' endpoints.
+const CONTROLLERS/*>ENDPOINT_TYPE_CONTROLLERS*/: i8 = 2;
 
+/// Handles DescribeCluster: returns the brokers and, on request, the cluster's health or whether a
+/// node may stop. A request for the status gets only the status.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeClusterRequest::decode(call.version, call.body())?;
     let endpoint_type = match call.version {
         0 => BROKERS,
         _ => request.endpoint_type,
     };
-    if let Err(fault) = check(call, &request, endpoint_type) {
+    if let Err(error) = check(call, &request, endpoint_type) {
         return Ok(call.reply(&DescribeClusterResponse {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         }));
     }
     if let Some(detail) = Detail::of_number(request.corelog_status) {
         return Ok(status(call, detail).await);
     }
-    let (found, stop) = if request.corelog_health {
+    let (health_verdict, stop_verdict) = if request.corelog_health {
         (Some(cluster_health(call, &request).await), None)
     } else {
         (None, may_stop(call, NodeId(request.corelog_may_stop)).await)
     };
-    let verdict = found.as_ref().map(HealthVerdict::is_healthy);
-    let verdict = verdict.or(stop.as_ref().map(StopVerdict::is_safe));
-    let findings = found.iter().flat_map(|found| &found.findings);
-    let obstacles = stop.iter().flat_map(|stop| &stop.obstacles);
+    let verdict = health_verdict.as_ref().map(HealthVerdict::is_healthy);
+    let verdict = verdict.or(stop_verdict.as_ref().map(StopVerdict::is_safe));
+    let findings = health_verdict.iter().flat_map(|verdict| &verdict.findings);
+    let obstacles = stop_verdict.iter().flat_map(|verdict| &verdict.obstacles);
     let obstacles = obstacles.map(|obstacle| ClusterStopObstacle {
         message: &obstacle.why,
         is_by_design: obstacle.is_by_design,
@@ -69,27 +72,29 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             call,
             request.include_cluster_authorized_operations,
         ),
-        corelog_health: found.as_ref().map(health).unwrap_or_default(),
+        corelog_health: health_verdict.as_ref().map(health).unwrap_or_default(),
         corelog_findings: findings.map(finding).collect(),
         corelog_verdict: verdict.map_or(0, DescribeClusterResponse::verdict_of),
         corelog_obstacles: obstacles.collect(),
-        corelog_version: found.as_ref().map_or("", |_| env!("CARGO_PKG_VERSION")),
-        corelog_now_ms: found
+        corelog_version: health_verdict.as_ref().map_or("", |_| env!("CARGO_PKG_VERSION")),
+        corelog_now_ms: health_verdict
             .as_ref()
             .map_or(0, |_| call.context.broker.runtime().wall().0),
         ..Default::default()
     }))
 }
 
-/// Every client may know the brokers. Only corelog's own questions need an ACL.
-fn check(call: &Call, request: &DescribeClusterRequest, endpoint_type: i8) -> Result<(), Fault> {
+/// Checks the ACLs and the endpoint type. Every client may list the brokers, so only corelog's
+/// extensions need an ACL.
+fn check/*>check_request*/(call: &Call, request: &DescribeClusterRequest, endpoint_type: i8) -> Result<(), Fault> {
     if request.corelog_health || request.corelog_may_stop >= 0 || request.corelog_status != 0 {
         call.rights().cluster()?;
     }
-    refusal(endpoint_type).map_or(Ok(()), |(code, why)| Err(Fault::new(code, why)))
+    refusal(endpoint_type).map_or(Ok(()), |(code, message)| Err(Fault::new(code, message)))
 }
 
-fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
+/// Returns the error for an endpoint type other than that of brokers.
+fn refusal/*>endpoint_type_error*/(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
     match endpoint_type {
         BROKERS => None,
         CONTROLLERS => Some((
@@ -98,13 +103,13 @@ fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
         )),
         _ => Some((
             ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
-            "no such type of endpoint",
+            "unknown endpoint type",
         )),
     }
 }
 
-/// The answer to `corelog top`. It has none of Kafka's fields.
-async fn status(call: &Call, detail: Detail) -> Reply {
+/// Builds the response for `corelog top`: the status as JSON, and none of Kafka's fields.
+async fn status/*>status_reply*/(call: &Call, detail: Detail) -> Reply {
     let status = match &call.context.status {
         Some(source) => {
             let rt = call.context.broker.runtime();
@@ -117,42 +122,47 @@ async fn status(call: &Call, detail: Detail) -> Reply {
             corelog_status: json.as_bytes(),
             ..Default::default()
         },
-        Err(fault) => DescribeClusterResponse {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+        Err(error) => DescribeClusterResponse {
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         },
     })
 }
 
+/// Checks the cluster's health. For a client that reads no findings, any problem shows as an
+/// under-replicated partition.
 async fn cluster_health(call: &Call, request: &DescribeClusterRequest) -> HealthVerdict {
     let mut verdict = call.context.broker.cluster_health().await;
     let mut findings = verdict.findings.iter();
-    // Clients before 0.2.0 read no findings. This count is the only way to make them say "not healthy".
+    // Clients before 0.2.0 read no findings. Only this count makes them report "not healthy".
     if findings.any(|finding| finding.severity == Severity::Problem) && !request.corelog_findings {
         verdict.partitions.under_replicated = verdict.partitions.under_replicated.max(1);
     }
     verdict
 }
 
-/// None if there is no such node, or if some node runs a version that can't say how it is. The client then judges by
-/// the metadata, so that a rolling upgrade can go on.
-async fn may_stop(call: &Call, node: NodeId) -> Option<StopVerdict> {
+/// Checks whether `node` can be stopped safely.
+///
+/// Returns `None` if there is no such node, or if any node runs a version that can't report its
+/// state. The client then decides from the metadata, so that a rolling upgrade can continue.
+async fn may_stop/*>check_may_stop*/(call: &Call, node: NodeId) -> Option<StopVerdict> {
     let broker = &call.context.broker;
-    let can_say = broker.image(|image| {
+    let can_check = broker.image(|image| {
         image.node(node).is_some()
             && image
                 .nodes()
-                .all(|n| *n.versions.end() >= LEVEL_OF_SAFETY_RULES)
+                .all(|member| *member.versions.end() >= LEVEL_OF_SAFETY_RULES)
     });
-    if can_say {
+    if can_check {
         Some(broker.may_stop(node).await)
     } else {
         None
     }
 }
 
-fn finding(summary: &Summary) -> ClusterFinding<'_> {
+/// Converts a summary of health findings for the response.
+fn finding/*>finding_to_wire*/(summary: &Summary) -> ClusterFinding<'_> {
     let partitions = summary.partitions.iter();
     let partitions = partitions.map(|(topic, index)| ClusterFindingPartition {
         topic,
@@ -169,11 +179,11 @@ fn finding(summary: &Summary) -> ClusterFinding<'_> {
     }
 }
 
-/// The answer to what `corelog cluster health` adds to the question.
-fn health(verdict: &HealthVerdict) -> ClusterHealth<'_> {
-    let found = &verdict.partitions;
+/// Converts the health of nodes and partitions for the response to `corelog cluster health`.
+fn health/*>health_to_wire*/(verdict: &HealthVerdict) -> ClusterHealth<'_> {
+    let health = &verdict.partitions;
     let count = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
-    let nodes = found.nodes.iter().map(|node| ClusterHealthNode {
+    let nodes = health.nodes.iter().map(|node| ClusterHealthNode {
         node_id: node.node.id.0,
         cores: i32::from(node.node.cores),
         is_reachable: node.is_reachable,
@@ -182,23 +192,23 @@ fn health(verdict: &HealthVerdict) -> ClusterHealth<'_> {
         holds: count(node.holds),
         is_active: node.node.state == NodeState::Active,
     });
-    let copy = |copy: &Behind| ClusterHealthCopy {
-        node_id: copy.node.0,
-        since_ms: copy.since.0,
-        has_forgotten: copy.has_forgotten,
+    let replica_to_wire = |replica: &Behind| ClusterHealthCopy {
+        node_id: replica.node.0,
+        since_ms: replica.since.0,
+        has_forgotten: replica.has_forgotten,
     };
-    let lacking = found.lacking.iter().map(|lacking| ClusterHealthPartition {
-        topic: &lacking.topic,
-        partition_index: lacking.partition.0,
-        leader_id: lacking.leader.map_or(-1, |leader| leader.0),
-        copies: count(lacking.copies),
-        behind: lacking.behind.iter().map(copy).collect(),
+    let unhealthy = health.lacking.iter().map(|partition| ClusterHealthPartition {
+        topic: &partition.topic,
+        partition_index: partition.partition.0,
+        leader_id: partition.leader.map_or(-1, |leader| leader.0),
+        copies: count(partition.copies),
+        behind: partition.behind.iter().map(replica_to_wire).collect(),
     });
     ClusterHealth {
-        partitions: count(found.partitions),
-        leaderless: count(found.leaderless),
-        under_replicated: count(found.under_replicated),
+        partitions: count(health.partitions),
+        leaderless: count(health.leaderless),
+        under_replicated: count(health.under_replicated),
         nodes: nodes.collect(),
-        lacking: lacking.collect(),
+        lacking: unhealthy.collect(),
     }
 }

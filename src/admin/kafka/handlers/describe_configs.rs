@@ -14,32 +14,36 @@ use corelog_wire::kafka::{
 
 use super::logger;
 
-/// Kafka's numbers of what has configurations.
+/// Kafka's config resource type of a topic.
 pub(super) const TOPIC: i8 = 2;
+/// Kafka's config resource type of a broker.
 pub(super) const BROKER: i8 = 4;
+/// Kafka's config resource type of a broker's log levels.
 pub(super) const BROKER_LOGGER: i8 = 8;
+/// Kafka's config resource type of a group.
 pub(super) const GROUP: i8 = 32;
 
-/// About what one resource takes, described and encoded.
-const TABLE_BYTES: u64 = 16 << 10;
+/// The estimated memory for describing and encoding all configs of one resource.
+const TABLE_BYTES/*>DESCRIBED_RESOURCE_BYTES*/: u64 = 16 << 10;
 
-/// What the client wants to read of each configuration.
+/// The optional fields that the client requests for each config.
 #[derive(Clone, Copy)]
-struct Detail {
+struct Detail/*>IncludedConfigFields*/ {
     synonyms: bool,
     documentation: bool,
 }
 
+/// Handles DescribeConfigs: returns the configs of each requested topic, broker, logger or group.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeConfigsRequest::decode(call.version, call.body())?;
-    let detail = Detail {
+    let included = Detail {
         synonyms: request.include_synonyms,
         documentation: request.include_documentation,
     };
-    let own = call.context.broker.node();
+    let local_node = call.context.broker.node();
     let mut seen = BTreeSet::new();
     let resources = request.resources.iter();
-    let is_new: Vec<bool> = resources
+    let is_first_mention: Vec<bool> = resources
         .map(|resource| seen.insert((resource.resource_type, resource.resource_name)))
         .collect();
     let credit = call
@@ -47,15 +51,15 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .pools()
         .take_work(TABLE_BYTES * seen.len() as u64)
         .await;
-    let resources = request.resources.iter().zip(&is_new);
-    let described = resources.map(|(resource, is_new)| {
-        if !is_new {
-            let why = "the resource is named twice";
-            return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+    let resources = request.resources.iter().zip(&is_first_mention);
+    let described = resources.map(|(resource, is_first_mention)| {
+        if !is_first_mention {
+            let message = "the resource is named twice";
+            return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
         }
         authorize(call, resource.resource_type, resource.resource_name)?;
         let broker = &call.context.broker;
-        broker.image(|image| describe(image, own, &resource))
+        broker.image(|image| describe(image, local_node, &resource))
     });
     let described: Vec<Result<Vec<DescribedConfig>, Fault>> = described.collect();
     let results = request
@@ -70,12 +74,12 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             };
             match described {
                 Ok(configs) => DescribeConfigsResult {
-                    configs: configs.iter().map(|config| row(config, detail)).collect(),
+                    configs: configs.iter().map(|config| row(config, included)).collect(),
                     ..result
                 },
-                Err(fault) => DescribeConfigsResult {
-                    error_code: fault.code,
-                    error_message: fault.message.as_deref(),
+                Err(error) => DescribeConfigsResult {
+                    error_code: error.code,
+                    error_message: error.message.as_deref(),
                     ..result
                 },
             }
@@ -87,67 +91,71 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     Ok(reply.holding(credit))
 }
 
-/// The configs of all but topics and groups are the cluster's.
-pub(super) fn authorize(call: &Call, kind: i8, name: &str) -> Checked {
-    match kind {
+/// Checks the ACLs for a resource's configs. Topics and groups have their own ACLs, and all other
+/// types use the cluster's.
+pub(super) fn authorize/*>authorize_config_resource*/(call: &Call, resource_type: i8, name: &str) -> Checked {
+    match resource_type {
         TOPIC => call.rights().topic(name),
         GROUP => call.rights().group(name),
         _ => call.rights().cluster(),
     }
 }
 
-fn describe(
+/// Returns the requested configs of one resource, or all of them if the request names none.
+fn describe/*>describe_resource*/(
     image: &Image,
-    own: NodeId,
+    local_node: NodeId,
     resource: &DescribeConfigsResource<'_>,
 ) -> Result<Vec<DescribedConfig>, Fault> {
     let name = resource.resource_name;
     let mut configs = match (resource.resource_type, name) {
         (TOPIC, name) => {
             corelog_cluster::check_topic_name(name)
-                .map_err(|e| Fault::from(corelog_broker::Error::Cluster(e)))?;
+                .map_err(|error| Fault::from(corelog_broker::Error::Cluster(error)))?;
             let topic = image.topic_named(name);
             image.describe_topic(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?)
         }
         (BROKER, "") => image.describe_brokers(),
         (BROKER, name) => image.describe_broker(broker(image, name)?),
         (GROUP, "") => {
-            let why = "the group id is empty";
-            return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+            let message = "the group id is empty";
+            return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
         }
         (GROUP, group) => image.describe_group(group),
         (BROKER_LOGGER, name) => {
-            logger::check_node(name, own)?;
+            logger::check_node(name, local_node)?;
             vec![logger::describe()]
         }
-        (kind, _) => return Err(unknown_kind(kind)),
+        (resource_type, _) => return Err(unknown_kind(resource_type)),
     };
-    // An empty list asks for all, as none does.
+    // An empty list requests all configs, as a null list does.
     let keys = resource.configuration_keys.as_ref();
     if let Some(keys) = keys.filter(|keys| !keys.is_empty()) {
-        let wanted: Vec<&str> = keys.iter().collect();
-        configs.retain(|config| wanted.contains(&config.name));
+        let requested: Vec<&str> = keys.iter().collect();
+        configs.retain(|config| requested.contains(&config.name));
     }
     Ok(configs)
 }
 
-/// A broker that is registered, from the name of a resource.
-pub(super) fn broker(image: &Image, name: &str) -> Result<NodeId, Fault> {
+/// Parses a resource name as the id of a registered broker.
+pub(super) fn broker/*>parse_broker_id*/(image: &Image, name: &str) -> Result<NodeId, Fault> {
     let node = name.parse().ok().map(NodeId);
-    let known = node.filter(|node| image.node(*node).is_some());
-    known.ok_or_else(|| {
-        let why = format!("there is no broker {name:?}: its id is expected");
-        Fault::new(ErrorCode::INVALID_REQUEST, why)
+    let registered = node.filter(|node| image.node(*node).is_some());
+    registered.ok_or_else(|| {
+        let message = format!("there is no broker {name:?}: use the id of a registered broker");
+        Fault::new(ErrorCode::INVALID_REQUEST, message)
     })
 }
 
-pub(super) fn unknown_kind(kind: i8) -> Fault {
-    let why = format!("resource type {kind} has no configs in corelog");
-    Fault::new(ErrorCode::INVALID_REQUEST, why)
+/// Returns the error for a resource type that has no configs in corelog.
+pub(super) fn unknown_kind/*>unknown_resource_type*/(resource_type: i8) -> Fault {
+    let message = format!("resource type {resource_type} has no configs in corelog");
+    Fault::new(ErrorCode::INVALID_REQUEST, message)
 }
 
-fn row(config: &DescribedConfig, detail: Detail) -> DescribeConfigsResourceResult<'_> {
-    let synonyms: Array<'_, _> = if detail.synonyms {
+/// Builds a config's entry in the response, with synonyms and documentation if requested.
+fn row/*>config_to_wire*/(config: &DescribedConfig, included: Detail) -> DescribeConfigsResourceResult<'_> {
+    let synonyms: Array<'_, _> = if included.synonyms {
         config
             .synonyms
             .iter()
@@ -168,11 +176,12 @@ fn row(config: &DescribedConfig, detail: Detail) -> DescribeConfigsResourceResul
         is_sensitive: config.sensitive,
         synonyms,
         config_type: type_number(config.kind),
-        documentation: detail.documentation.then_some(config.documentation),
+        documentation: included.documentation.then_some(config.documentation),
     }
 }
 
-fn type_number(kind: ConfigType) -> i8 {
+/// Returns Kafka's code for the data type of a config.
+fn type_number/*>config_type_code*/(kind: ConfigType) -> i8 {
     match kind {
         ConfigType::Boolean => 1,
         ConfigType::String => 2,

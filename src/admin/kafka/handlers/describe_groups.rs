@@ -1,6 +1,6 @@
 //! DescribeGroups: classic groups.
 
-use corelog_coordinator::groups::{Described, Reply as Answer, Request};
+use corelog_coordinator::groups::{Described, Reply as GroupReply, Request};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::ask;
 use corelog_front::kafka::handlers::operations;
@@ -9,24 +9,25 @@ use corelog_wire::kafka::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ErrorCode,
 };
 
+/// Handles DescribeGroups: returns the state and the members of each classic group.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeGroupsRequest::decode(call.version, call.body())?;
-    let mut found = Vec::new();
+    let mut outcomes = Vec::new();
     for group in request.groups.iter() {
-        let answer = ask(call, group, Request::Describe(group.to_owned())).await;
-        found.push((
+        let reply = ask(call, group, Request::Describe(group.to_owned())).await;
+        outcomes.push((
             group,
-            answer.map(|answer| match answer {
-                Answer::Described(described) => described,
-                _ => unreachable!("a group is described"),
+            reply.map(|reply| match reply {
+                GroupReply::Described(described) => described,
+                _ => unreachable!("a describe request gets a description"),
             }),
         ));
     }
-    let asked = request.include_authorized_operations;
-    let groups = found.iter().map(|(group, found)| DescribedGroup {
+    let include_operations = request.include_authorized_operations;
+    let groups = outcomes.iter().map(|(group, outcome)| DescribedGroup {
         group_id: group,
-        authorized_operations: operations::of_group(call, asked, group),
-        ..row(found)
+        authorized_operations: operations::of_group(call, include_operations, group),
+        ..row(outcome)
     });
     Ok(call.reply(&DescribeGroupsResponse {
         groups: groups.collect(),
@@ -34,8 +35,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn row(found: &Result<Described, ErrorCode>) -> DescribedGroup<'_> {
-    match found {
+/// Builds a group's entry in the response, except for its id and authorized operations.
+fn row/*>group_result*/(outcome: &Result<Described, ErrorCode>) -> DescribedGroup<'_> {
+    match outcome {
         Ok(described) => DescribedGroup {
             group_state: described.state,
             protocol_type: &described.protocol_type,

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the one data directory, and what each partition takes of it.
+//! DescribeLogDirs. A node has exactly one data directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,13 +13,16 @@ use corelog_wire::kafka::{
     DescribeLogDirsResult, DescribeLogDirsTopic, ErrorCode,
 };
 
+/// Handles DescribeLogDirs: returns the data directory's total and free space, and the size of each
+/// requested replica in it.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeLogDirsRequest::decode(call.version, call.body())?;
-    let mut wanted: Option<BTreeSet<(&str, i32)>> = None;
+    // `None` requests all partitions.
+    let mut requested: Option<BTreeSet<(&str, i32)>> = None;
     if let Some(topics) = &request.topics {
-        let wanted = wanted.insert(BTreeSet::new());
+        let requested = requested.insert(BTreeSet::new());
         for topic in topics {
-            wanted.extend(topic.partitions.iter().map(|index| (topic.topic, index)));
+            requested.extend(topic.partitions.iter().map(|index| (topic.topic, index)));
         }
     }
     let directory = directory(call);
@@ -41,9 +44,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             continue;
         };
         let index = size.key.partition.0;
-        if wanted
+        if requested
             .as_ref()
-            .is_some_and(|wanted| !wanted.contains(&(name.as_str(), index)))
+            .is_some_and(|requested| !requested.contains(&(name.as_str(), index)))
         {
             continue;
         }
@@ -79,28 +82,29 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// As the node's own configuration tells it.
-pub(super) fn directory(call: &Call) -> String {
+/// Returns this node's data directory, from its config `log.dirs` or else `log.dir`.
+pub(super) fn directory/*>data_dir*/(call: &Call) -> String {
     let node = call.context.broker.node();
     let configs = call
         .context
         .broker
         .image(|image| image.describe_broker(node));
-    let named = |name: &str| {
+    let value_of = |name: &str| {
         let config = configs.iter().find(|config| config.name == name);
         config.and_then(|config| config.value.clone())
     };
-    named("log.dirs").or(named("log.dir")).unwrap_or_default()
+    value_of("log.dirs").or(value_of("log.dir")).unwrap_or_default()
 }
 
-fn names(call: &Call, sizes: &[PartitionSize]) -> BTreeMap<TopicId, String> {
+/// Returns the names of the topics in `sizes`, except for deleted ones.
+fn names/*>topic_names*/(call: &Call, sizes: &[PartitionSize]) -> BTreeMap<TopicId, String> {
     let ids: BTreeSet<TopicId> = sizes.iter().map(|size| size.key.topic).collect();
     call.context.broker.image(|image| {
-        let named = |id: TopicId| Some((id, image.topic(id)?.name.clone()));
-        ids.into_iter().filter_map(named).collect()
+        let with_name = |id: TopicId| Some((id, image.topic(id)?.name.clone()));
+        ids.into_iter().filter_map(with_name).collect()
     })
 }
 
-fn signed(bytes: u64) -> i64 {
+fn signed/*>saturating_i64*/(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! DescribeProducers: which producers partitions remember.
+//! DescribeProducers.
 
 use corelog_broker::ProducerInfo;
 use corelog_front::Reply;
@@ -9,16 +9,18 @@ use corelog_wire::kafka::{
     DescribeProducersTopicResponse, ProducerState,
 };
 
+/// Handles DescribeProducers: returns the state of the idempotent and transactional producers of
+/// each partition.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeProducersRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         let keys = topic.partition_indexes.iter();
-        parts.extend(keys.map(|p| key_of(call, topic.name, p).map_err(Fault::from)));
+        parts.extend(keys.map(|index| key_of(call, topic.name, index).map_err(Fault::from)));
     }
-    let found = call.context.broker.producers(good(&parts)).await;
-    let found = merge(parts, found);
-    let mut rest = found.iter();
+    let outcomes = call.context.broker.producers(good(&parts)).await;
+    let outcomes = merge(parts, outcomes);
+    let mut remaining = outcomes.iter();
     let topics = request
         .topics
         .iter()
@@ -27,8 +29,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             partitions: topic
                 .partition_indexes
                 .iter()
-                .zip(&mut rest)
-                .map(|(index, found)| partition(index, found))
+                .zip(&mut remaining)
+                .map(|(index, outcome)| partition(index, outcome))
                 .collect(),
         });
     Ok(call.reply(&DescribeProducersResponse {
@@ -37,26 +39,28 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn partition(
+/// Builds a partition's entry in the response: its producers, or the error.
+fn partition/*>partition_result*/(
     partition_index: i32,
-    found: &Result<Vec<ProducerInfo>, Fault>,
+    outcome: &Result<Vec<ProducerInfo>, Fault>,
 ) -> DescribeProducersPartitionResponse<'_> {
-    match found {
+    match outcome {
         Ok(producers) => DescribeProducersPartitionResponse {
             partition_index,
             active_producers: producers.iter().map(state).collect(),
             ..Default::default()
         },
-        Err(fault) => DescribeProducersPartitionResponse {
+        Err(error) => DescribeProducersPartitionResponse {
             partition_index,
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         },
     }
 }
 
-fn state(producer: &ProducerInfo) -> ProducerState {
+/// Builds a producer's entry in a DescribeProducers response.
+fn state/*>producer_to_wire*/(producer: &ProducerInfo) -> ProducerState {
     ProducerState {
         producer_id: producer.producer.0,
         producer_epoch: i32::from(producer.epoch.0),

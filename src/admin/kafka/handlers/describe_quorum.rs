@@ -1,4 +1,4 @@
-//! DescribeQuorum: the replicas of the cluster's metadata.
+//! DescribeQuorum: the state of the controller quorum.
 
 use corelog_base::{NodeId, TimestampMs};
 use corelog_broker::Quorum;
@@ -9,43 +9,45 @@ use corelog_wire::kafka::{
     QuorumPartition, QuorumReplica, QuorumTopic,
 };
 
-/// Kafka's name of the metadata's log.
-const METADATA: &str = "__cluster_metadata";
-/// Of the listener that answers this.
-const LISTENER: &str = "PLAINTEXT";
+/// Kafka's topic name for the metadata log.
+const METADATA/*>METADATA_TOPIC*/: &str = "__cluster_metadata";
+/// The listener name that the response gives to every node's client endpoint.
+const LISTENER/*>LISTENER_NAME*/: &str = "PLAINTEXT";
 
+/// Handles DescribeQuorum: returns the leader, voters and observers of the metadata log, with their
+/// log end offsets.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeQuorumRequest::decode(call.version, call.body())?;
     let quorum = call.context.broker.quorum().await;
-    let ends = match &quorum {
+    let log_ends = match &quorum {
         Ok(_) => call.context.broker.metadata_ends().await,
         Err(_) => Vec::new(),
     };
     let now = call.context.broker.runtime().wall();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
-            let known = topic.topic_name == METADATA && partition.partition_index == 0;
-            faults.push(match (&quorum, known) {
+            let is_metadata_log = topic.topic_name == METADATA && partition.partition_index == 0;
+            errors.push(match (&quorum, is_metadata_log) {
                 (_, false) => Some(Fault::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
                 (Err(error), true) => Some(Fault::from(error)),
                 (Ok(_), true) => None,
             });
         }
     }
-    let mut rest = faults.iter();
+    let mut remaining = errors.iter();
     let topics = request.topics.iter().map(|topic| QuorumTopic {
         topic_name: topic.topic_name,
         partitions: topic
             .partitions
             .iter()
-            .zip(&mut rest)
-            .map(|(asked, fault)| match (fault, &quorum) {
-                (None, Ok(quorum)) => partition(quorum, &ends, now),
-                (fault, _) => QuorumPartition {
-                    partition_index: asked.partition_index,
-                    error_code: fault.as_ref().map_or(ErrorCode::NONE, |f| f.code),
-                    error_message: fault.as_ref().and_then(|f| f.message.as_deref()),
+            .zip(&mut remaining)
+            .map(|(requested, error)| match (error, &quorum) {
+                (None, Ok(quorum)) => partition(quorum, &log_ends, now),
+                (error, _) => QuorumPartition {
+                    partition_index: requested.partition_index,
+                    error_code: error.as_ref().map_or(ErrorCode::NONE, |error| error.code),
+                    error_message: error.as_ref().and_then(|error| error.message.as_deref()),
                     leader_id: -1,
                     leader_epoch: -1,
                     high_watermark: -1,
@@ -71,21 +73,22 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// `ends` says where the log ends on the nodes that have answered. Those without a vote are observers.
-fn partition(
+/// Builds the response entry for the metadata log. `log_ends` has the log end offset of each node
+/// that has responded. Those that are not voters are listed as observers.
+fn partition/*>quorum_partition*/(
     quorum: &Quorum,
-    ends: &[(NodeId, i64)],
+    log_ends: &[(NodeId, i64)],
     now: TimestampMs,
 ) -> QuorumPartition<'static> {
     let replica = |node: &NodeId| {
-        let told = ends.iter().find(|(other, _)| other == node);
+        let reported = log_ends.iter().find(|(other, _)| other == node);
         let end = if *node == quorum.leader {
             Some(quorum.log_end)
         } else {
-            // It was asked later than the leader.
-            told.map(|(_, end)| quorum.log_end.min(*end))
+            // The follower was queried after the leader, so it may seem to be ahead.
+            reported.map(|(_, end)| quorum.log_end.min(*end))
         };
-        let now_if = |is_so: bool| if is_so { now.0 } else { -1 };
+        let now_if = |condition: bool| if condition { now.0 } else { -1 };
         QuorumReplica {
             replica_id: node.0,
             log_end_offset: end.unwrap_or(-1),
@@ -94,7 +97,7 @@ fn partition(
             ..Default::default()
         }
     };
-    let nodes = ends.iter().map(|(node, _)| node);
+    let nodes = log_ends.iter().map(|(node, _)| node);
     let observers = nodes.filter(|node| !quorum.voters.contains(node));
     QuorumPartition {
         leader_id: quorum.leader.0,
@@ -121,13 +124,13 @@ mod tests {
             log_end: 91,
             voters: (1..=4).map(NodeId).collect(),
         };
-        let ends = [(2, 95), (3, 40), (5, 90)].map(|(node, end)| (NodeId(node), end));
-        let found = partition(&quorum, &ends, TimestampMs(7));
-        let row = |r: QuorumReplica| {
-            let times = (r.last_fetch_timestamp, r.last_caught_up_timestamp);
-            (r.replica_id, r.log_end_offset, times)
+        let log_ends = [(2, 95), (3, 40), (5, 90)].map(|(node, end)| (NodeId(node), end));
+        let described = partition(&quorum, &log_ends, TimestampMs(7));
+        let row = |replica: QuorumReplica| {
+            let times = (replica.last_fetch_timestamp, replica.last_caught_up_timestamp);
+            (replica.replica_id, replica.log_end_offset, times)
         };
-        let voters: Vec<_> = found.current_voters.iter().map(row).collect();
+        let voters: Vec<_> = described.current_voters.iter().map(row).collect();
         let expected = [
             (1, 91, (7, 7)),
             (2, 91, (7, 7)),
@@ -135,7 +138,7 @@ mod tests {
             (4, -1, (-1, -1)),
         ];
         assert_eq!(voters, expected);
-        let observers: Vec<_> = found.observers.iter().map(row).collect();
+        let observers: Vec<_> = described.observers.iter().map(row).collect();
         assert_eq!(observers, [(5, 90, (7, 7))]);
     }
 }

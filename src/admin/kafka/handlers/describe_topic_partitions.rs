@@ -13,18 +13,22 @@ use corelog_wire::kafka::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, ErrorCode,
 };
 
-/// Kafka's `max.request.partition.size.limit`.
-const PARTITIONS_MAX: usize = 2000;
+/// The maximum number of partitions in one response: Kafka's `max.request.partition.size.limit`.
+const PARTITIONS_MAX/*>PAGE_PARTITIONS_MAX*/: usize = 2000;
 
-/// One topic's share of a page.
-struct Page {
+/// The consecutive partitions of one topic that a page of the response contains.
+struct Page/*>TopicSlice*/ {
     name: String,
+    /// Whether the ACLs deny describing the topic.
     is_forbidden: bool,
-    /// Partitions from `first` on, and where their routes stand.
-    first: usize,
+    /// The index of the first partition in this slice.
+    first/*>first_partition*/: usize,
+    /// The leader and the state of the replicas of each partition in this slice.
     routes: Vec<Route>,
 }
 
+/// Handles DescribeTopicPartitions: returns one page of partitions, and the cursor of the next
+/// page.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeTopicPartitionsRequest::decode(call.version, call.body())?;
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
@@ -33,31 +37,31 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         let index = usize::try_from(cursor.partition_index).unwrap_or(0);
         (cursor.topic_name, index)
     });
-    let asked: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name).collect();
-    let names = names(call, &asked, cursor.map_or("", |(name, _)| name));
-    let (pages, next) = pages(call, &names, cursor, limit);
+    let requested: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name).collect();
+    let names = names(call, &requested, cursor.map_or("", |(name, _)| name));
+    let (slices, next_cursor) = pages(call, &names, cursor, limit);
     Ok(call.context.broker.image(|image| {
-        let topics = pages
+        let topics = slices
             .iter()
-            .map(|page| match image.topic_named(&page.name) {
-                _ if page.is_forbidden => DescribeTopicPartitionsResponseTopic {
+            .map(|slice| match image.topic_named(&slice.name) {
+                _ if slice.is_forbidden => DescribeTopicPartitionsResponseTopic {
                     error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-                    name: Some(&page.name),
+                    name: Some(&slice.name),
                     ..Default::default()
                 },
-                Some(found) => DescribeTopicPartitionsResponseTopic {
+                Some(metadata) => DescribeTopicPartitionsResponseTopic {
                     topic_authorized_operations: operations::of_topic(
                         call,
                         image,
-                        Some(&page.name),
+                        Some(&slice.name),
                     ),
-                    ..topic(found, page)
+                    ..topic(metadata, slice)
                 },
-                None => missing(&page.name),
+                None => missing(&slice.name),
             });
         call.reply(&DescribeTopicPartitionsResponse {
             topics: topics.collect(),
-            next_cursor: next.map(|(name, index)| Cursor {
+            next_cursor: next_cursor.map(|(name, index)| Cursor {
                 topic_name: name,
                 partition_index: i32::try_from(index).unwrap_or(i32::MAX),
             }),
@@ -66,36 +70,38 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// In order, from the cursor's topic on; every topic that the client may see if none is named.
-fn names(call: &Call, asked: &BTreeSet<&str>, from: &str) -> Vec<String> {
-    if !asked.is_empty() {
-        return asked.range(from..).map(|name| (*name).to_owned()).collect();
+/// Returns the requested topic names in order, starting at `first_topic`. An empty request selects
+/// the topics that the client may describe.
+fn names/*>topic_names_from*/(call: &Call, requested: &BTreeSet<&str>, first_topic: &str) -> Vec<String> {
+    if !requested.is_empty() {
+        return requested.range(first_topic..).map(|name| (*name).to_owned()).collect();
     }
     call.context.broker.image(|image| {
         let names = image.topics().map(|topic| topic.name.as_str());
-        let names = names.filter(|name| *name >= from);
+        let names = names.filter(|name| *name >= first_topic);
         let names = names.filter(|name| call.rights().sees(image, ResourceType::Topic, name));
-        // A page holds at most this many topics, and one more says where the next begins.
+        // A page holds at most this many topics. One more is needed for the next cursor.
         let names = names.take(PARTITIONS_MAX + 1);
         names.map(str::to_owned).collect()
     })
 }
 
-/// As much of these topics as fits one page, and where the next begins.
-fn pages<'n>(
+/// Selects up to `limit` partitions of the named topics, starting at `cursor`. Also returns the
+/// topic and the partition at which the next page starts, if any.
+fn pages/*>fill_page*/<'n>(
     call: &Call,
     names: &'n [String],
     cursor: Option<(&str, usize)>,
     limit: usize,
 ) -> (Vec<Page>, Option<(&'n str, usize)>) {
-    let mut pages = Vec::new();
-    let mut left = limit;
+    let mut slices = Vec::new();
+    let mut remaining = limit;
     for name in names {
         let first = cursor
-            .filter(|(at, _)| at == name)
+            .filter(|(cursor_topic, _)| cursor_topic == name)
             .map_or(0, |(_, index)| index);
-        if left == 0 {
-            return (pages, Some((name, first)));
+        if remaining == 0 {
+            return (slices, Some((name, first)));
         }
         let topic = call.context.broker.image(|image| {
             let topic = image.topic_named(name)?;
@@ -103,7 +109,7 @@ fn pages<'n>(
         });
         let is_forbidden = call.rights().topic(name).is_err();
         let Some((topic, count)) = topic.filter(|_| !is_forbidden) else {
-            pages.push(Page {
+            slices.push(Page {
                 is_forbidden,
                 name: name.clone(),
                 first: 0,
@@ -111,27 +117,28 @@ fn pages<'n>(
             });
             continue;
         };
-        let end = count.min(first + left);
+        let end = count.min(first + remaining);
         let route = |index: usize| {
             let partition = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
             call.context.broker.route(PartitionKey { topic, partition })
         };
         let routes: Vec<Route> = (first..end).map(route).collect();
-        left -= routes.len();
-        pages.push(Page {
+        remaining -= routes.len();
+        slices.push(Page {
             name: name.clone(),
             is_forbidden,
             first,
             routes,
         });
         if end < count {
-            return (pages, Some((name, end)));
+            return (slices, Some((name, end)));
         }
     }
-    (pages, None)
+    (slices, None)
 }
 
-fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic<'_> {
+/// Builds the error entry for a topic that does not exist, or whose name is invalid.
+fn missing/*>unknown_topic_result*/(name: &str) -> DescribeTopicPartitionsResponseTopic<'_> {
     DescribeTopicPartitionsResponseTopic {
         error_code: match check_topic_name(name) {
             Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -143,8 +150,9 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic<'_> {
     }
 }
 
-fn topic<'a>(topic: &'a Topic, page: &Page) -> DescribeTopicPartitionsResponseTopic<'a> {
-    let rows = topic.partitions().iter().skip(page.first).zip(&page.routes);
+/// Builds a topic's entry in the response, with the partitions of `slice`.
+fn topic/*>topic_result*/<'a>(topic: &'a Topic, slice: &Page) -> DescribeTopicPartitionsResponseTopic<'a> {
+    let rows = topic.partitions().iter().skip(slice.first).zip(&slice.routes);
     // Unlike Metadata, this API has no error for a partition that is offline.
     let rows = rows.map(
         |(partition, route)| DescribeTopicPartitionsResponsePartition {

@@ -1,5 +1,7 @@
-//! ElectLeaders: leaderships go back to the preferred replicas without being told, so this only waits for
-//! that. An unclean election gives up replicas that are lost.
+//! ElectLeaders.
+//!
+//! Leadership returns to the preferred replica automatically, so a preferred election only waits
+//! for that. An unclean election abandons the lost replicas of a partition that has no quorum.
 
 use std::time::Duration;
 
@@ -15,80 +17,89 @@ use corelog_wire::kafka::{
     ReplicaElectionResult,
 };
 
+/// Kafka's election type that moves leadership to the preferred replica.
 const PREFERRED: i8 = 0;
+/// Kafka's election type that accepts the loss of records to get a leader.
 const UNCLEAN: i8 = 1;
-/// Says what an unclean election would go on with.
-const LOOKS: i8 = 100;
-/// A partition of which no replica is left starts empty.
-const EMPTY: i8 = 101;
+/// corelog's election type that only reports which replica an unclean election would keep.
+const LOOKS/*>UNCLEAN_DRY_RUN*/: i8 = 100;
+/// corelog's election type that restarts a partition empty if none of its replicas is left.
+const EMPTY/*>START_EMPTY*/: i8 = 101;
 
-/// How long a request waits at most, and how long between two looks.
-const WAIT_MAX: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// An unclean election has this time at least: once it has begun, nothing stops it.
-const ELECTION_MIN: Duration = Duration::from_secs(3);
+/// The upper bound on the timeout that a request may specify.
+const WAIT_MAX/*>REQUEST_TIMEOUT_MAX*/: Duration = Duration::from_secs(30);
+/// The pause between two checks of an election's progress.
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(50);
+/// The time that each step of an unclean election gets even if the request's timeout is shorter.
+/// Such an election can't be cancelled once it has started.
+const ELECTION_MIN/*>UNCLEAN_STEP_TIMEOUT_MIN*/: Duration = Duration::from_secs(3);
 
-/// When a request ends to wait.
+/// The deadlines that all partitions of an ElectLeaders request share.
 #[derive(Clone, Copy)]
-struct Limits {
-    /// For a leader.
-    elected: Monotonic,
-    /// For leaders to notice that they have lost their majority.
-    noticed: Monotonic,
+struct Limits/*>ElectionDeadlines*/ {
+    /// The deadline for a leader to be elected.
+    elected/*>leader_elected*/: Monotonic,
+    /// The deadline for old leaders to notice that they have lost their majority.
+    noticed/*>quorum_loss_noticed*/: Monotonic,
 }
 
-/// What is answered of one partition.
-struct Outcome {
-    fault: Fault,
-    /// For `corelog cluster recover`, which must not depend on the words of the message.
+/// The result of the election of one partition.
+struct Outcome/*>ElectionOutcome*/ {
+    /// The error code and message for the response. The code is `NONE` on success.
+    fault/*>error*/: Fault,
+    /// What a leaderless partition needs to get a leader. `corelog cluster recover` reads this, so
+    /// that it doesn't depend on the wording of the message.
     prospect: Option<Prospect>,
-    lost: Vec<i32>,
+    /// The nodes whose records an unclean election would abandon.
+    lost/*>lost_nodes*/: Vec<i32>,
 }
 
 impl<F: Into<Fault>> From<F> for Outcome {
-    fn from(fault: F) -> Self {
+    fn from(error: F) -> Self {
         Self {
-            fault: fault.into(),
+            fault: error.into(),
             prospect: None,
             lost: Vec::new(),
         }
     }
 }
 
+/// Handles ElectLeaders: runs the election for each requested partition in turn, or for all
+/// partitions if the list is null.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ElectLeadersRequest::decode(call.version, call.body())?;
-    let kind = request.election_type;
-    if !matches!(kind, PREFERRED | UNCLEAN | LOOKS | EMPTY) {
+    let election_type = request.election_type;
+    if !matches!(election_type, PREFERRED | UNCLEAN | LOOKS | EMPTY) {
         return Ok(call.reply(&ElectLeadersResponse {
             error_code: ErrorCode::INVALID_REQUEST,
             ..Default::default()
         }));
     }
-    let timeout = u64::try_from(request.timeout_ms).unwrap_or(0);
-    let limit = Duration::from_millis(timeout).min(WAIT_MAX);
+    let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
+    let limit = Duration::from_millis(timeout_ms).min(WAIT_MAX);
     let now = call.context.broker.runtime().now();
-    let limits = Limits {
+    let deadlines = Limits {
         elected: now + limit,
         noticed: now + ELECTION_MIN,
     };
-    let mut found: Vec<(String, Vec<(i32, Outcome)>)> = Vec::new();
+    let mut outcomes_by_topic: Vec<(String, Vec<(i32, Outcome)>)> = Vec::new();
     match &request.topic_partitions {
         Some(topics) => {
             for topic in topics.iter() {
                 let mut outcomes = Vec::new();
                 for index in topic.partitions.iter() {
                     let outcome = match key_of(call, topic.topic, index) {
-                        Ok(key) => elect(call, key, kind, limits).await,
+                        Ok(key) => elect(call, key, election_type, deadlines).await,
                         Err(error) => Outcome::from(error),
                     };
                     outcomes.push((index, outcome));
                 }
-                found.push((topic.topic.to_owned(), outcomes));
+                outcomes_by_topic.push((topic.topic.to_owned(), outcomes));
             }
         }
-        None => found = without_leader(call, kind, limits).await,
+        None => outcomes_by_topic = without_leader(call, election_type, deadlines).await,
     }
-    let results = found
+    let results = outcomes_by_topic
         .iter()
         .map(|(topic, partitions)| ReplicaElectionResult {
             topic,
@@ -109,11 +120,12 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// Of all partitions those that need an election; as Kafka does, the others are left out.
-async fn without_leader(
+/// Runs the election for every partition, and returns the outcomes by topic. As in Kafka,
+/// partitions that need no election are omitted.
+async fn without_leader/*>elect_all_partitions*/(
     call: &Call,
-    kind: i8,
-    limits: Limits,
+    election_type: i8,
+    deadlines: Limits,
 ) -> Vec<(String, Vec<(i32, Outcome)>)> {
     let topics: Vec<(TopicId, String, u32)> = call.context.broker.image(|image| {
         let topics = image.topics();
@@ -121,24 +133,25 @@ async fn without_leader(
             .map(|topic| (topic.id, topic.name.clone(), topic.partition_count()))
             .collect()
     });
-    let mut found = Vec::new();
+    let mut outcomes_by_topic = Vec::new();
     for (topic, name, count) in topics {
-        let mut needed = Vec::new();
+        let mut outcomes = Vec::new();
         for partition in (0..).map(PartitionIndex).take(count as usize) {
-            let outcome = elect(call, PartitionKey { topic, partition }, kind, limits).await;
+            let outcome = elect(call, PartitionKey { topic, partition }, election_type, deadlines).await;
             if outcome.fault.code != ErrorCode::ELECTION_NOT_NEEDED {
-                needed.push((partition.0, outcome));
+                outcomes.push((partition.0, outcome));
             }
         }
-        if !needed.is_empty() {
-            found.push((name, needed));
+        if !outcomes.is_empty() {
+            outcomes_by_topic.push((name, outcomes));
         }
     }
-    found
+    outcomes_by_topic
 }
 
-/// What becomes of an election. The preferred replica is waited for as long as it lacks nothing.
-async fn elect(call: &Call, key: PartitionKey, kind: i8, limits: Limits) -> Outcome {
+/// Runs an election of the given type for one partition. A preferred election waits for the
+/// preferred replica to take over, as long as that replica is in sync.
+async fn elect/*>elect_partition*/(call: &Call, key: PartitionKey, election_type: i8, deadlines: Limits) -> Outcome {
     let broker = &call.context.broker;
     let preferred = broker.image(|image| {
         let partition = image.topic(key.topic)?.partition(key.partition)?;
@@ -147,116 +160,121 @@ async fn elect(call: &Call, key: PartitionKey, kind: i8, limits: Limits) -> Outc
     let Some(preferred) = preferred else {
         return Outcome::from(Error::UnknownPartition);
     };
-    if kind != PREFERRED {
+    if election_type != PREFERRED {
         return match broker.led_by(key) {
             Some(_) => not_needed("the partition has a leader").into(),
-            None => elect_unclean(call, key, kind, limits).await,
+            None => elect_unclean(call, key, election_type, deadlines).await,
         };
     }
     let leader = broker.leadership(key).leader;
-    let fault = judge(leader, preferred);
-    if fault.code != ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE {
-        return fault.into();
+    let error = judge(leader, preferred);
+    if error.code != ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE {
+        return error.into();
     }
-    let is_missing = || {
+    let is_out_of_sync = || {
         broker
             .missing(key)
             .iter()
-            .any(|copy| copy.node == preferred)
+            .any(|replica| replica.node == preferred)
     };
-    while broker.runtime().now() < limits.elected && !is_missing() {
+    while broker.runtime().now() < deadlines.elected && !is_out_of_sync() {
         if broker.leadership(key).leader == Some(preferred) {
             return Outcome::from(ErrorCode::NONE);
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }
-    fault.into()
+    error.into()
 }
 
-/// Without a quorum, the replica with most leads alone, and all others are given up.
-async fn elect_unclean(call: &Call, key: PartitionKey, kind: i8, limits: Limits) -> Outcome {
+/// Forces a leader for a partition that has lost its quorum: the replica with the most records
+/// leads alone, and all others are abandoned. If the election type doesn't permit that, only
+/// reports what remains.
+async fn elect_unclean(call: &Call, key: PartitionKey, election_type: i8, deadlines: Limits) -> Outcome {
     let broker = &call.context.broker;
-    let before = broker.leadership(key);
-    let left = match broker.leaderless(key).await {
-        Ok(left) => left,
+    let old_leadership = broker.leadership(key);
+    let remaining = match broker.leaderless(key).await {
+        Ok(remaining) => remaining,
         Err(error) => return Outcome::from(error),
     };
-    let leader = before.leader.filter(|leader| broker.can_reach(*leader));
-    if leader.is_some() && left.can_elect() {
-        // Its members are others than the metadata say: they are changing.
+    let leader = old_leadership.leader.filter(|leader| broker.can_reach(*leader));
+    if leader.is_some() && remaining.can_elect() {
+        // A reconfiguration is in progress, so the group's members differ from the metadata.
         return not_needed("the partition has a leader").into();
     }
-    let is_hidden = |node: &&NodeId| broker.is_up(**node) && !broker.can_reach(**node);
-    if let Some(node) = left.lost.iter().find(is_hidden) {
-        let why = format!(
+    let is_up_but_unreachable = |node: &&NodeId| broker.is_up(**node) && !broker.can_reach(**node);
+    if let Some(node) = remaining.lost.iter().find(is_up_but_unreachable) {
+        let message = format!(
             "node {node} is up, and only this node can't reach it: repair the link between them"
         );
-        return Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, why).into();
+        return Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, message).into();
     }
-    let copy = left.survivor();
-    if !(kind == UNCLEAN && copy.is_some() || kind == EMPTY && left.is_empty()) {
+    let survivor = remaining.survivor();
+    if !(election_type == UNCLEAN && survivor.is_some() || election_type == EMPTY && remaining.is_empty()) {
         return Outcome {
-            fault: Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, tell(&left)),
-            prospect: Some(prospect(&left)),
-            lost: left.lost.iter().map(|node| node.0).collect(),
+            fault: Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, tell(&remaining)),
+            prospect: Some(prospect(&remaining)),
+            lost: remaining.lost.iter().map(|node| node.0).collect(),
         };
     }
-    if let Some(copy) = copy
-        && let Err(outcome) = read(call, key, (&left, copy), limits).await
+    if let Some(survivor) = survivor
+        && let Err(outcome) = read(call, key, &remaining, survivor, deadlines).await
     {
         return outcome;
     }
-    if broker.stays_led(key, limits.noticed).await {
+    if broker.stays_led(key, deadlines.noticed).await {
         return not_needed(
             "the partition has a leader, which reaches replicas that this node does not",
         )
         .into();
     }
-    if let Err(error) = force(call, key, copy, &left).await {
+    if let Err(error) = force(call, key, survivor, &remaining).await {
         return Outcome::from(error);
     }
-    let until = limits.elected.max(broker.runtime().now() + ELECTION_MIN);
-    // A leader that has lost its majority may not have noticed yet.
-    let is_led = || broker.led_by(key).is_some() && broker.leadership(key).epoch > before.epoch;
-    while !is_led() {
-        if broker.runtime().now() >= until {
+    let deadline = deadlines.elected.max(broker.runtime().now() + ELECTION_MIN);
+    // Require a new epoch, because an old leader may not have noticed yet that it has lost its
+    // majority.
+    let has_new_leader = || broker.led_by(key).is_some() && broker.leadership(key).epoch > old_leadership.epoch;
+    while !has_new_leader() {
+        if broker.runtime().now() >= deadline {
             return Outcome::from(ErrorCode::REQUEST_TIMED_OUT);
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }
-    Fault::new(ErrorCode::NONE, tell(&left)).into()
+    Fault::new(ErrorCode::NONE, tell(&remaining)).into()
 }
 
-/// Tells the controller to go on with one replica, or with none.
-async fn force(
+/// Has the controller continue the partition with `survivor` alone, or empty if there is none. Logs
+/// the change with its outcome.
+async fn force/*>force_reconfiguration*/(
     call: &Call,
     key: PartitionKey,
-    copy: Option<&RemainingReplica>,
-    left: &Leaderless,
+    survivor: Option<&RemainingReplica>,
+    remaining: &Leaderless,
 ) -> Result<(), Error> {
     let broker = &call.context.broker;
-    let rights = call.rights();
+    let authorizer = call.rights();
     let topic = broker.image(|image| image.topic(key.topic).map(|topic| topic.name.clone()));
     let topic = topic.unwrap_or_default();
     let index = key.partition.0;
-    let left = tell(left);
-    let sentence = format!("forced an unclean election of partition {topic}-{index}: {left}");
-    let changes = Changes::new(&rights, vec![sentence]);
-    let patience = broker.runtime().now() + ELECTION_MIN;
-    // The controller looks once a second which nodes are there.
+    let summary = tell(remaining);
+    let description = format!("forced an unclean election of partition {topic}-{index}: {summary}");
+    let changes = Changes::new(&authorizer, vec![description]);
+    let retry_deadline = broker.runtime().now() + ELECTION_MIN;
+    // Retry a rejection for a while: the controller checks only once per second which nodes are up.
     while let Err(error) = broker
-        .survive(key, copy, rights.caller(), ELECTION_MIN)
+        .survive(key, survivor, authorizer.caller(), ELECTION_MIN)
         .await
     {
         let kind = match &error {
             Error::Cluster(refusal) => Some(refusal.kind),
             _ => None,
         };
-        // An earlier answer got lost, or somebody else has asked, too: it goes on already.
+        // The partition was already forced, by an attempt whose reply was lost or by another
+        // client.
         if kind == Some(Kind::UnknownTopic) {
             break;
         }
-        if kind != Some(Kind::InvalidRequest) || broker.runtime().now() >= patience {
+        if kind != Some(Kind::InvalidRequest) || broker.runtime().now() >= retry_deadline {
             changes.end::<()>(&vec![Err(error.clone())]);
             return Err(error);
         }
@@ -266,73 +284,78 @@ async fn force(
     Ok(())
 }
 
-/// The replica that was chosen reads all that it has. That, and the time that it takes, must not change what is given
-/// up.
-async fn read(
+/// Waits until the chosen replica has read all its segments. Fails on a timeout, or if the best
+/// replica or the set of lost nodes has changed meanwhile.
+async fn read/*>verify_survivor*/(
     call: &Call,
     key: PartitionKey,
-    (left, copy): (&Leaderless, &RemainingReplica),
-    limits: Limits,
+    remaining: &Leaderless, survivor: &RemainingReplica,
+    deadlines: Limits,
 ) -> Result<(), Outcome> {
     let broker = &call.context.broker;
-    let until = limits.elected.max(broker.runtime().now() + ELECTION_MIN);
-    while !broker.has_read(key, copy).await {
-        if broker.runtime().now() >= until {
-            let why = format!(
-                "node {} still reads its replica: ask again",
-                copy.replica.node
+    let deadline = deadlines.elected.max(broker.runtime().now() + ELECTION_MIN);
+    while !broker.has_read(key, survivor).await {
+        if broker.runtime().now() >= deadline {
+            let message = format!(
+                "node {} is still reading its replica: try again",
+                survivor.replica.node
             );
             return Err(Outcome {
                 prospect: Some(Prospect::Reading),
-                ..Fault::new(ErrorCode::REQUEST_TIMED_OUT, why).into()
+                ..Fault::new(ErrorCode::REQUEST_TIMED_OUT, message).into()
             });
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }
-    let now = broker.leaderless(key).await?;
-    if now.survivor().map(|copy| copy.replica) == Some(copy.replica) && now.lost == left.lost {
+    let rechecked = broker.leaderless(key).await?;
+    if rechecked.survivor().map(|best| best.replica) == Some(survivor.replica) && rechecked.lost == remaining.lost {
         return Ok(());
     }
-    let why = format!("the replicas were read, and now {}", tell(&now));
-    Err(Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, why).into())
+    let message = format!("the replicas were read, and now {}", tell(&rechecked));
+    Err(Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, message).into())
 }
 
-fn prospect(left: &Leaderless) -> Prospect {
-    match (left.silent.is_empty(), left.is_empty()) {
-        _ if left.can_elect() => Prospect::Elects,
+/// Classifies what a leaderless partition needs to get a leader.
+fn prospect/*>election_prospect*/(remaining: &Leaderless) -> Prospect {
+    match (remaining.silent.is_empty(), remaining.is_empty()) {
+        _ if remaining.can_elect() => Prospect::Elects,
         (false, _) => Prospect::AwaitsAnswer,
         (true, true) => Prospect::NoReplica,
         (true, false) => Prospect::NeedsNodes,
     }
 }
 
-/// What there is, and what may be lost with the rest. The command line of the release before 0.2.0 looks for
-/// "doesn't say what it has" and "; lost: ".
-fn tell(left: &Leaderless) -> String {
-    if left.can_elect() {
+/// Returns a message that describes the best remaining replica and the lost nodes, or why no
+/// unclean election can run.
+///
+/// Keep the phrases "doesn't say what it has" and "; lost: ". The command line before 0.2.0 matches
+/// on them.
+fn tell/*>describe_remaining_replicas*/(remaining: &Leaderless) -> String {
+    if remaining.can_elect() {
         return "enough replicas are there: it gets a leader by itself".to_owned();
     }
-    if let Some(node) = left.silent.first() {
+    if let Some(node) = remaining.silent.first() {
         return format!(
             "node {node} is there, but doesn't say what it has: ask again soon. If it runs an older version of corelog, \
              start the newer one there; if its replica is corrupt, see its log; if it is lost, too, stop it"
         );
     }
-    let lost: Vec<String> = left.lost.iter().map(ToString::to_string).collect();
+    let lost: Vec<String> = remaining.lost.iter().map(ToString::to_string).collect();
     let lost = lost.join(", ");
-    let Some(copy) = left.copies.first() else {
+    let Some(survivor) = remaining.copies.first() else {
         return format!("no replica is left, so it would start empty; lost: {lost}");
     };
-    let node = copy.replica.node;
-    let from = copy.offsets.start;
-    let to = copy.offsets.end;
-    // A change of members may have stopped halfway, with nobody lost.
+    let node = survivor.replica.node;
+    let start = survivor.offsets.start;
+    let end = survivor.offsets.end;
+    // A reconfiguration may have stopped halfway without any node being lost.
     let lost = if lost.is_empty() { "none" } else { &lost };
-    format!("node {node} has offsets {from} to {to}; lost: {lost}")
+    format!("node {node} has offsets {start} to {end}; lost: {lost}")
 }
 
-/// Whether the preferred replica must be waited for.
-fn judge(leader: Option<NodeId>, preferred: NodeId) -> Fault {
+/// Returns `ELECTION_NOT_NEEDED` if the preferred replica leads, and otherwise
+/// `PREFERRED_LEADER_NOT_AVAILABLE`.
+fn judge/*>preferred_election_error*/(leader: Option<NodeId>, preferred: NodeId) -> Fault {
     match leader {
         Some(leader) if leader == preferred => not_needed("the preferred replica leads"),
         _ => Fault::new(
@@ -342,8 +365,8 @@ fn judge(leader: Option<NodeId>, preferred: NodeId) -> Fault {
     }
 }
 
-fn not_needed(why: &str) -> Fault {
-    Fault::new(ErrorCode::ELECTION_NOT_NEEDED, why)
+fn not_needed/*>election_not_needed*/(message: &str) -> Fault {
+    Fault::new(ErrorCode::ELECTION_NOT_NEEDED, message)
 }
 
 #[cfg(test)]
@@ -352,11 +375,11 @@ mod tests {
 
     #[test]
     fn each_way_to_need_no_election_or_have_none() {
-        let one = NodeId(1);
-        let two = NodeId(2);
-        let check = |leader, expected| assert_eq!(judge(leader, one).code, expected);
-        check(Some(one), ErrorCode::ELECTION_NOT_NEEDED);
-        check(Some(two), ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);
+        let preferred = NodeId(1);
+        let other = NodeId(2);
+        let check = |leader, expected| assert_eq!(judge(leader, preferred).code, expected);
+        check(Some(preferred), ErrorCode::ELECTION_NOT_NEEDED);
+        check(Some(other), ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);
         check(None, ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);
     }
 }

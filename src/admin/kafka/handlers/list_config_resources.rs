@@ -1,4 +1,4 @@
-//! ListConfigResources: what DescribeConfigs can be asked about.
+//! ListConfigResources: the resources that DescribeConfigs can describe.
 
 use corelog_front::Reply;
 use corelog_front::kafka::{Call, Malformed};
@@ -8,41 +8,45 @@ use corelog_wire::kafka::{
 
 use super::describe_configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 
-/// Nobody subscribes to metrics of clients here.
+/// Kafka's config resource type of a client metrics subscription. corelog has no such
+/// subscriptions.
 const CLIENT_METRICS: i8 = 16;
 
+/// Handles ListConfigResources: lists the topics, brokers, loggers and configured groups, filtered
+/// by type.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ListConfigResourcesRequest::decode(call.version, call.body())?;
-    let mut kinds: Vec<i8> = request.resource_types.iter().collect();
+    let mut requested_types: Vec<i8> = request.resource_types.iter().collect();
+    // Version 0 is ListClientMetricsResources, which lists only that type.
     if call.version == 0 {
-        kinds = vec![CLIENT_METRICS];
-    } else if kinds.is_empty() {
-        kinds = vec![TOPIC, BROKER, BROKER_LOGGER, GROUP];
+        requested_types = vec![CLIENT_METRICS];
+    } else if requested_types.is_empty() {
+        requested_types = vec![TOPIC, BROKER, BROKER_LOGGER, GROUP];
     }
-    let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
-    if kinds.iter().any(|kind| !known.contains(kind)) {
+    let supported_types = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
+    if requested_types.iter().any(|resource_type| !supported_types.contains(resource_type)) {
         return Ok(call.reply(&ListConfigResourcesResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
             ..Default::default()
         }));
     }
-    let mut named: Vec<(i8, String)> = Vec::new();
+    let mut listed: Vec<(i8, String)> = Vec::new();
     call.context.broker.image(|image| {
-        for kind in [TOPIC, BROKER, BROKER_LOGGER, GROUP] {
-            if !kinds.contains(&kind) {
+        for resource_type in [TOPIC, BROKER, BROKER_LOGGER, GROUP] {
+            if !requested_types.contains(&resource_type) {
                 continue;
             }
-            let names: Vec<String> = match kind {
+            let names: Vec<String> = match resource_type {
                 TOPIC => image.topics().map(|topic| topic.name.clone()).collect(),
                 GROUP => image.configured_groups().map(str::to_owned).collect(),
                 _ => image.nodes().map(|node| node.id.0.to_string()).collect(),
             };
-            named.extend(names.into_iter().map(|name| (kind, name)));
+            listed.extend(names.into_iter().map(|name| (resource_type, name)));
         }
     });
-    let resources = named.iter().map(|(kind, name)| ListedConfigResource {
+    let resources = listed.iter().map(|(resource_type, name)| ListedConfigResource {
         resource_name: name,
-        resource_type: *kind,
+        resource_type: *resource_type,
     });
     Ok(call.reply(&ListConfigResourcesResponse {
         config_resources: resources.collect(),

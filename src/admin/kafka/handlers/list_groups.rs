@@ -1,30 +1,32 @@
 //! ListGroups: the groups that this broker coordinates.
 
 use corelog_cluster::ResourceType;
-use corelog_coordinator::groups::{List, Listed, Reply as Answer, Request};
-use corelog_coordinator::{Kind, Reply as AnyAnswer, Request as Asked};
+use corelog_coordinator::groups::{List, Listed, Reply as GroupReply, Request};
+use corelog_coordinator::{Kind, Reply as CoordinatorReply, Request as CoordinatorRequest};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::ask_all;
 use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
+/// Handles ListGroups: returns this broker's groups that match the filters and that the client may
+/// describe.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ListGroupsRequest::decode(call.version, call.body())?;
     let list = List {
         states: request.states_filter.iter().map(str::to_owned).collect(),
         types: request.types_filter.iter().map(str::to_owned).collect(),
     };
-    let list = Asked::Group(Request::List(list));
+    let list = CoordinatorRequest::Group(Request::List(list));
     let (replies, error_code) = ask_all(call, Kind::Groups, &list).await;
     let mut listed: Vec<Listed> = replies
         .into_iter()
         .flat_map(|reply| match reply {
-            AnyAnswer::Group(Answer::Listed(listed)) => listed,
-            _ => unreachable!("a list is answered by groups"),
+            CoordinatorReply::Group(GroupReply::Listed(listed)) => listed,
+            _ => unreachable!("a list request gets a list of groups"),
         })
         .collect();
     call.context.broker.image(|image| {
-        listed.retain(|found| call.rights().sees(image, ResourceType::Group, &found.group));
+        listed.retain(|entry| call.rights().sees(image, ResourceType::Group, &entry.group));
     });
     let groups = listed.iter().map(|group| ListedGroup {
         group_id: &group.group,

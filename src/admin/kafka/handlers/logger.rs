@@ -1,4 +1,5 @@
-//! The log level as Kafka's tools know it: the logger `root` of the resource BROKER_LOGGER.
+//! Exposes the log level to Kafka's tools, as the logger `root` of the resource type
+//! `BROKER_LOGGER`.
 
 use corelog_base::NodeId;
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigSource, ConfigType, DescribedConfig};
@@ -6,21 +7,24 @@ use corelog_front::kafka::Fault;
 use corelog_logging::Level;
 use corelog_wire::kafka::ErrorCode;
 
+/// The name of the only logger that corelog has.
 const ROOT: &str = "root";
 
-/// A checked change of the level. None goes back to the setting `log.level`.
-pub(super) struct LevelChange(Option<Level>);
+/// A validated change of this node's log level. `None` resets it to the setting `log.level`.
+pub(super) struct LevelChange/*>LogLevelChange*/(Option<Level>);
 
-/// A level is no metadata, so only the node itself knows it. Kafka's admin client asks that node.
-pub(super) fn check_node(asked: &str, own: NodeId) -> Result<(), Fault> {
-    if asked.parse() == Ok(own.0) {
+/// Fails unless `resource_name` is this node's id. The log level is not in the metadata, so only
+/// the node itself has it. Kafka's admin client sends the request to that node.
+pub(super) fn check_node/*>check_is_local_node*/(resource_name: &str, local_node: NodeId) -> Result<(), Fault> {
+    if resource_name.parse() == Ok(local_node.0) {
         return Ok(());
     }
-    let why = format!("this is broker {own}: ask broker {asked:?} itself about its log level");
-    Err(Fault::new(ErrorCode::INVALID_REQUEST, why))
+    let message = format!("this is broker {local_node}: send requests for the log level of broker {resource_name:?} to that broker");
+    Err(Fault::new(ErrorCode::INVALID_REQUEST, message))
 }
 
-pub(super) fn describe() -> DescribedConfig {
+/// Returns the current log level as the config `root`.
+pub(super) fn describe/*>describe_log_level*/() -> DescribedConfig {
     DescribedConfig {
         name: ROOT,
         value: Some(corelog_logging::level().to_string()),
@@ -34,8 +38,9 @@ pub(super) fn describe() -> DescribedConfig {
 }
 
 impl LevelChange {
-    pub(super) fn of(change: &ConfigChange) -> Result<Self, Fault> {
-        let invalid = |why: String| Fault::new(ErrorCode::INVALID_CONFIG, why);
+    /// Parses a config change, which must set or delete the logger `root`.
+    pub(super) fn of/*>from_config_change*/(change: &ConfigChange) -> Result<Self, Fault> {
+        let invalid = |message: String| Fault::new(ErrorCode::INVALID_CONFIG, message);
         if change.name != ROOT {
             let name = &change.name;
             return Err(invalid(format!("there is no logger {name:?}, only {ROOT}")));
@@ -43,17 +48,18 @@ impl LevelChange {
         match change.operation {
             ConfigOperation::Set => {
                 let level = change.value.as_deref().unwrap_or_default().parse();
-                let level = level.map_err(|why| invalid(format!("the log level {why}")))?;
+                let level = level.map_err(|message| invalid(format!("the log level {message}")))?;
                 Ok(Self(Some(level)))
             }
             ConfigOperation::Delete => Ok(Self(None)),
             ConfigOperation::Append | ConfigOperation::Subtract => {
-                let why = "the log level is no list: use SET or DELETE";
-                Err(Fault::new(ErrorCode::INVALID_REQUEST, why))
+                let message = "the log level is not a list: use SET or DELETE";
+                Err(Fault::new(ErrorCode::INVALID_REQUEST, message))
             }
         }
     }
 
+    /// Sets or resets the log level of the process.
     pub(super) fn apply(&self) {
         match self.0 {
             Some(level) => corelog_logging::set_level(level),

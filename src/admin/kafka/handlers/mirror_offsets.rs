@@ -4,7 +4,7 @@
 use corelog_base::Offset;
 use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, ResourceType};
 use corelog_coordinator::groups::{
-    MirrorView, MirrorWrite, NoteChange, OffsetChange, Reply as Answer, Request,
+    MirrorView, MirrorWrite, NoteChange, OffsetChange, Reply as GroupReply, Request,
 };
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::ask;
@@ -14,12 +14,14 @@ use corelog_wire::kafka::{
     ErrorCode, MirrorOffsetsNote, MirrorOffsetsOffset, MirrorOffsetsRequest, MirrorOffsetsResponse,
 };
 
+/// Handles MirrorOffsets: writes the request's commits and notes, or reads the group's if the
+/// request has none.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = MirrorOffsetsRequest::decode(call.version, call.body())?;
-    let answer = coordinate(call, &request).await;
-    let response = match &answer {
-        Ok(Answer::MirrorView(view)) => visible_part(call, view),
-        Ok(Answer::MirrorWritten { skipped_count }) => MirrorOffsetsResponse {
+    let reply = coordinate(call, &request).await;
+    let response = match &reply {
+        Ok(GroupReply::MirrorView(view)) => visible_part(call, view),
+        Ok(GroupReply::MirrorWritten { skipped_count }) => MirrorOffsetsResponse {
             skipped_count: u32::try_from(*skipped_count).unwrap_or(u32::MAX),
             ..Default::default()
         },
@@ -32,9 +34,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     Ok(call.reply(&response))
 }
 
-async fn coordinate(call: &Call, request: &MirrorOffsetsRequest<'_>) -> Result<Answer, ErrorCode> {
+/// Authorizes and validates a MirrorOffsets request, and sends it to the group's coordinator as a
+/// read or a write.
+async fn coordinate/*>send_to_coordinator*/(call: &Call, request: &MirrorOffsetsRequest<'_>) -> Result<GroupReply, ErrorCode> {
     call.rights().group(request.group_id)?;
-    let asked = match request.commits.len() + request.notes.len() {
+    let group_request = match request.commits.len() + request.notes.len() {
         0 => Request::MirrorRead(request.group_id.to_owned()),
         1..=MirrorOffsetsRequest::PARTS_MAX => Request::MirrorWrite(checked_write(call, request)?),
         _ => return Err(ErrorCode::INVALID_REQUEST),
@@ -44,10 +48,12 @@ async fn coordinate(call: &Call, request: &MirrorOffsetsRequest<'_>) -> Result<A
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     confirm_names(broker).await?;
-    ask(call, request.group_id, asked).await
+    ask(call, request.group_id, group_request).await
 }
 
-fn checked_write(
+/// Converts the request's commits and notes for the coordinator. Fails as a whole if a topic is
+/// denied or a note is too long.
+fn checked_write/*>parse_write*/(
     call: &Call,
     request: &MirrorOffsetsRequest<'_>,
 ) -> Result<MirrorWrite, ErrorCode> {
@@ -83,20 +89,21 @@ fn checked_write(
     Ok(write)
 }
 
-/// Leaves out the topics that the client may not read.
-fn visible_part<'a>(call: &Call, view: &'a MirrorView) -> MirrorOffsetsResponse<'a> {
+/// Builds the response to a read, without the offsets and notes of topics that the client may not
+/// read.
+fn visible_part/*>visible_offsets_response*/<'a>(call: &Call, view: &'a MirrorView) -> MirrorOffsetsResponse<'a> {
     let broker = &call.context.broker;
-    let sees =
+    let may_read =
         |topic: &str| broker.image(|image| call.rights().sees(image, ResourceType::Topic, topic));
-    let offsets = view.offsets.iter().filter(|found| sees(&found.topic));
-    let offsets = offsets.map(|found| MirrorOffsetsOffset {
-        topic: &found.topic,
-        partition: found.partition,
-        offset: found.offset.0,
-        metadata: &found.metadata,
-        author: found.author as i8,
+    let offsets = view.offsets.iter().filter(|committed| may_read(&committed.topic));
+    let offsets = offsets.map(|committed| MirrorOffsetsOffset {
+        topic: &committed.topic,
+        partition: committed.partition,
+        offset: committed.offset.0,
+        metadata: &committed.metadata,
+        author: committed.author as i8,
     });
-    let notes = view.notes.iter().filter(|(topic, ..)| sees(topic));
+    let notes = view.notes.iter().filter(|(topic, ..)| may_read(topic));
     let notes = notes.map(|(topic, partition, note)| MirrorOffsetsNote {
         topic,
         partition: *partition,

@@ -15,23 +15,28 @@ use corelog_wire::kafka::{
     PairPatternData, PairTopicResult, SourceSettingData,
 };
 
-/// The memory for one described topic with its source's settings.
-const TOPIC_BYTES: usize = 4 << 10;
-/// The most findings or settings of one change.
-const ENTRIES_MAX: usize = 64;
+/// The estimated memory for one described topic with its source's settings.
+const TOPIC_BYTES/*>DESCRIBED_TOPIC_BYTES*/: usize = 4 << 10;
+/// The maximum number of findings and settings in one change.
+const ENTRIES_MAX/*>CHANGE_ENTRIES_MAX*/: usize = 64;
+/// The memory reserved for handling a request, as a multiple of the size of its body.
+const REQUEST_MEMORY_FACTOR: usize = 8;
 
-type TopicFacts = (Option<Exclusion>, SourceSettings);
+/// A topic's exclusion from mirroring, if any, and the recorded settings of its source topic.
+type TopicFacts/*>TopicMirrorFacts*/ = (Option<Exclusion>, SourceSettings);
 
+/// Handles MirrorPair: applies the changes, and then lists the mirror patterns and describes the
+/// requested topics.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = MirrorPairRequest::decode(call.version, call.body())?;
-    if let Err(fault) = check(call, &request).await {
+    if let Err(error) = check(call, &request).await {
         return Ok(call.reply(&MirrorPairResponse {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         }));
     }
-    let work_bytes = 8 * call.body().len()
+    let work_bytes = REQUEST_MEMORY_FACTOR * call.body().len()
         + (request.changes.len() + request.topics.len()) * TOPIC_BYTES
         + usize::from(request.list_patterns) * 2 * PAIR_PATTERNS_BYTES_MAX;
     let credit = call.session.pools().take_work(work_bytes as u64).await;
@@ -50,44 +55,49 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     Ok(reply.holding(credit))
 }
 
-async fn check(call: &Call, request: &MirrorPairRequest<'_>) -> Result<(), Fault> {
+/// Rejects a request with too many items. Before a read, confirms with the controller quorum that
+/// this node's metadata is current.
+async fn check/*>check_request*/(call: &Call, request: &MirrorPairRequest<'_>) -> Result<(), Fault> {
     let count_max = MirrorPairRequest::PARTS_MAX;
     if request.changes.len().max(request.topics.len()) > count_max {
-        let why = format!("one request has at most {count_max} changes or topics");
-        return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+        let message = format!("one request has at most {count_max} changes or topics");
+        return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
     }
-    // An old answer would let the mirror process bring a deleted topic back.
-    let reads = request.list_patterns || !request.topics.is_empty();
-    if reads && !call.context.broker.confirm_metadata().await {
+    // A stale response would let the mirror process recreate a deleted topic.
+    let reads_metadata = request.list_patterns || !request.topics.is_empty();
+    if reads_metadata && !call.context.broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
     Ok(())
 }
 
-async fn change_all(call: &Call, request: &MirrorPairRequest<'_>) -> Vec<Result<(), Fault>> {
-    let parts = Vec::from_iter(request.changes.iter().map(|asked| authorize(call, &asked)));
+/// Sends the authorized changes to the controller, and returns one outcome per requested change.
+async fn change_all/*>submit_changes*/(call: &Call, request: &MirrorPairRequest<'_>) -> Vec<Result<(), Fault>> {
+    let parts = Vec::from_iter(request.changes.iter().map(|change| authorize(call, &change)));
     let allowed = good(&parts);
     let count = allowed.len();
-    let asked = AdminRequest::Mirror(allowed);
+    let admin_request = AdminRequest::Mirror(allowed);
     merge(
         parts,
-        admin(call, asked, limit(request.timeout_ms), count, done).await,
+        admin(call, admin_request, limit(request.timeout_ms), count, done).await,
     )
 }
 
-fn authorize(call: &Call, asked: &PairChangeData<'_>) -> Result<MirrorRequest, Fault> {
-    let invalid = |why: &'static str| Fault::new(ErrorCode::INVALID_REQUEST, why);
-    let settings_count = asked.values.len() + asked.source_settings.len();
-    if settings_count + asked.pattern.unmirrored.len() > ENTRIES_MAX {
+/// Validates one change, checks the ACLs that its kind requires, and returns the request for the
+/// controller.
+fn authorize/*>authorize_change*/(call: &Call, requested: &PairChangeData<'_>) -> Result<MirrorRequest, Fault> {
+    let invalid = |message: &'static str| Fault::new(ErrorCode::INVALID_REQUEST, message);
+    let settings_count = requested.values.len() + requested.source_settings.len();
+    if settings_count + requested.pattern.unmirrored.len() > ENTRIES_MAX {
         return Err(invalid("the change has too many settings or findings"));
     }
-    let change = asked
+    let change = requested
         .to_change()
         .ok_or_else(|| invalid("there is no such change"))?;
-    let rights = call.rights();
-    let on_cluster = match &change {
+    let authorizer = call.rights();
+    let cluster_operation = match &change {
         PairChange::FollowSettings(update) => {
-            rights
+            authorizer
                 .needing(Needs::on_topic(AlterConfigs))
                 .topic(&update.topic)?;
             ClusterAction
@@ -95,22 +105,25 @@ fn authorize(call: &Call, asked: &PairChangeData<'_>) -> Result<MirrorRequest, F
         PairChange::SetPattern(..) => ClusterAction,
         PairChange::RemovePattern(_) | PairChange::Exclude(..) | PairChange::Include(_) => Alter,
     };
-    rights.needing(Needs::on_cluster(on_cluster)).cluster()?;
+    authorizer.needing(Needs::on_cluster(cluster_operation)).cluster()?;
     Ok(MirrorRequest::Pair(change))
 }
 
+/// Returns each mirror pattern with its unmirrored topics, except for topics that the client may
+/// not describe.
 fn list_patterns(call: &Call) -> Vec<(PairPattern, Vec<UnmirroredTopic>)> {
-    let rights = call.rights().needing(Needs::on_topic(Describe));
+    let authorizer = call.rights().needing(Needs::on_topic(Describe));
     call.context.broker.image(|image| {
         let mut patterns = Vec::from_iter(image.pair_patterns().clone());
         for (_, unmirrored) in &mut patterns {
-            unmirrored.retain(|one| rights.sees(image, ResourceType::Topic, &one.topic));
+            unmirrored.retain(|entry| authorizer.sees(image, ResourceType::Topic, &entry.topic));
         }
         patterns
     })
 }
 
-fn describe(call: &Call, name: &str) -> Result<TopicFacts, Fault> {
+/// Checks the ACLs, and returns a topic's exclusion and source settings. The topic need not exist.
+fn describe/*>describe_topic*/(call: &Call, name: &str) -> Result<TopicFacts, Fault> {
     call.rights().topic(name)?;
     Ok(call.context.broker.image(|image| {
         let settings = image
@@ -123,16 +136,18 @@ fn describe(call: &Call, name: &str) -> Result<TopicFacts, Fault> {
     }))
 }
 
+/// Builds the response entry for one change.
 fn change_result(outcome: &Result<(), Fault>) -> PairChangeResult<'_> {
     match outcome {
         Ok(()) => PairChangeResult::default(),
-        Err(fault) => PairChangeResult {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+        Err(error) => PairChangeResult {
+            error_code: error.code,
+            error_message: error.message.as_deref(),
         },
     }
 }
 
+/// Builds the response entry for one described topic.
 fn topic_result(outcome: &Result<TopicFacts, Fault>) -> PairTopicResult<'_> {
     match outcome {
         Ok((exclusion, settings)) => {
@@ -145,8 +160,8 @@ fn topic_result(outcome: &Result<TopicFacts, Fault>) -> PairTopicResult<'_> {
                 source_settings: SourceSettingData::of_all(settings),
             }
         }
-        Err(fault) => PairTopicResult {
-            error_code: fault.code,
+        Err(error) => PairTopicResult {
+            error_code: error.code,
             ..Default::default()
         },
     }

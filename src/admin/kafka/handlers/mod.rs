@@ -1,4 +1,8 @@
-//! The handlers of administrative APIs, one file per API: decode, ask the broker, encode.
+//! The handlers of the administrative APIs, one file per API or family of APIs.
+//!
+//! A handler decodes the request, calls the broker, and encodes the response. Most requests consist
+//! of *parts*, such as topics or ACLs, that succeed or fail independently. The handler checks each
+//! part, passes on the valid ones, and merges their outcomes back into the order of the request.
 
 pub(super) mod acls;
 pub(super) mod alter_configs;
@@ -25,7 +29,7 @@ pub(super) mod list_transactions;
 mod logger;
 pub(super) mod mirror_offsets;
 pub(super) mod mirror_pair;
-mod mutations;
+mod mutations/*>mutation_quota*/;
 pub(super) mod offset_delete;
 mod policy;
 pub(super) mod reassignments;

@@ -1,16 +1,17 @@
-//! The quota of the requests that create and delete partitions.
+//! Applies the quota `controller_mutation_rate` to requests that create or delete partitions.
 
 use corelog_front::kafka::excess;
 use corelog_front::kafka::{Call, Fault};
 use corelog_front::operation::{Excess, Mutation, Mutations};
 
-/// [`Mutations::admit`], of a call. A request that only validates passes `is_trial`.
+/// Checks the parts of a request against the client's mutation quota, with [`Mutations::admit`].
+/// The caller charges the outcomes to the returned value. A request that only validates is free.
 pub(super) fn admit<'c, M: Mutation>(
     call: &'c Call,
     parts: &mut [Result<M, Fault>],
-    is_trial: bool,
+    validate_only: bool,
 ) -> Mutations<'c> {
-    let excess = if is_trial {
+    let excess = if validate_only {
         Excess::Free
     } else {
         excess(call.api.key, call.version)

@@ -10,13 +10,14 @@ use corelog_wire::kafka::{
     OffsetDeleteResponseTopic,
 };
 
+/// Handles OffsetDelete: deletes a group's committed offsets in the requested partitions.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetDeleteRequest::decode(call.version, call.body())?;
-    let rights = call.rights();
+    let authorizer = call.rights();
     let allowed = request
         .topics
         .iter()
-        .map(|topic| rights.group(request.group_id).is_ok() && rights.topic(topic.name).is_ok());
+        .map(|topic| authorizer.group(request.group_id).is_ok() && authorizer.topic(topic.name).is_ok());
     let allowed: Vec<bool> = allowed.collect();
     let topics = request.topics.iter().zip(&allowed);
     let topics = topics.filter(|(_, allowed)| **allowed).map(|(topic, _)| {
@@ -27,23 +28,24 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         group: request.group_id.to_owned(),
         topics: topics.collect(),
     };
-    let answer = ask(call, request.group_id, Request::DeleteOffsets(delete)).await;
-    if let Err(error_code) = answer {
+    let reply = ask(call, request.group_id, Request::DeleteOffsets(delete)).await;
+    if let Err(error_code) = reply {
         return Ok(call.reply(&OffsetDeleteResponse {
             error_code,
             ..Default::default()
         }));
     }
-    let mut codes = codes(answer, 0).into_iter();
+    // The coordinator returns codes only for the partitions of allowed topics, in order.
+    let mut codes = codes(reply, 0).into_iter();
     let topics = request.topics.iter().zip(allowed).map(|(topic, allowed)| {
         let partitions = topic.partitions.iter();
-        let known = |index| {
-            let image = |image: &corelog_cluster::Image| {
+        let partition_exists = |index| {
+            let find_partition = |image: &corelog_cluster::Image| {
                 let topic = image.topic_named(topic.name)?;
                 topic.partition(corelog_base::PartitionIndex(index))?;
                 Some(())
             };
-            call.context.broker.image(image).is_some()
+            call.context.broker.image(find_partition).is_some()
         };
         OffsetDeleteResponseTopic {
             name: topic.name,
@@ -52,8 +54,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
                     partition_index: partition.partition_index,
                     error_code: match allowed.then(|| codes.next().unwrap_or_default()) {
                         None => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-                        Some(code) if known(partition.partition_index) => code,
-                        // What was kept for it is gone all the same.
+                        Some(code) if partition_exists(partition.partition_index) => code,
+                        // Any offset that was stored for the partition is deleted anyway.
                         Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                     },
                 })

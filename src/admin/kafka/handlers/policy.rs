@@ -1,4 +1,4 @@
-//! What the handlers that change users, ACLs and quotas share.
+//! Helpers for the handlers that change users, ACLs and quotas.
 
 use std::time::Duration;
 
@@ -9,57 +9,63 @@ use corelog_front::kafka::handlers::parts::{good, merge};
 use corelog_front::kafka::{Call, Fault};
 use corelog_wire::kafka::ErrorCode;
 
-/// These requests name no timeout. Clients wait 30 seconds.
-const WAIT_MAX: Duration = Duration::from_secs(25);
+/// How long to wait for the controller. These requests carry no timeout, and clients wait 30
+/// seconds.
+const WAIT_MAX/*>CONTROLLER_TIMEOUT*/: Duration = Duration::from_secs(25);
 
-/// Asks the controller for the parts that are valid, and gives one outcome per part.
-pub(super) async fn change<P: Clone>(
+/// Sends the valid parts to the controller, in the request that `make_request` builds. Returns one
+/// outcome per part, in order.
+pub(super) async fn change/*>submit_policy_changes*/<P: Clone>(
     call: &Call,
     parts: Vec<Result<P, Fault>>,
-    request: impl FnOnce(Vec<P>) -> PolicyRequest,
+    make_request: impl FnOnce(Vec<P>) -> PolicyRequest,
 ) -> Vec<Result<(), Fault>> {
-    let request = request(good(&parts));
+    let request = make_request(good(&parts));
     let count = request.part_count();
     let outcomes = admin(call, AdminRequest::Policy(request), WAIT_MAX, count, done).await;
     merge(parts, outcomes)
 }
 
-/// A request with more parts is refused as a whole, before any memory is taken for them.
-pub(super) fn check_count(parts: usize) -> Result<(), Fault> {
-    if parts <= POLICY_PARTS_MAX {
+/// Rejects a whole request that has more than [`POLICY_PARTS_MAX`] parts, before any memory is
+/// allocated for them.
+pub(super) fn check_count/*>check_part_count*/(part_count: usize) -> Result<(), Fault> {
+    if part_count <= POLICY_PARTS_MAX {
         return Ok(());
     }
-    let why = format!("one request has at most {POLICY_PARTS_MAX} parts: send several");
-    Err(Fault::new(ErrorCode::POLICY_VIOLATION, why))
+    let message = format!("one request has at most {POLICY_PARTS_MAX} parts: send several");
+    Err(Fault::new(ErrorCode::POLICY_VIOLATION, message))
 }
 
-pub(super) fn invalid(why: impl Into<String>) -> Fault {
-    Fault::new(ErrorCode::INVALID_REQUEST, why)
+/// Returns an `INVALID_REQUEST` error with this message.
+pub(super) fn invalid/*>invalid_request*/(message: impl Into<String>) -> Fault {
+    Fault::new(ErrorCode::INVALID_REQUEST, message)
 }
 
-pub(super) fn refusal(error: corelog_cluster::Error) -> Fault {
+/// Converts a validation error of the metadata to Kafka's error code and message.
+pub(super) fn refusal/*>to_api_error*/(error: corelog_cluster::Error) -> Fault {
     Error::Cluster(error).into()
 }
 
-/// The code and the message of an outcome.
-pub(super) fn told<T>(outcome: &Result<T, Fault>) -> (ErrorCode, Option<&str>) {
+/// Returns the error code and message that report `outcome` in a response.
+pub(super) fn told/*>error_fields*/<T>(outcome: &Result<T, Fault>) -> (ErrorCode, Option<&str>) {
     match outcome {
         Ok(_) => (ErrorCode::NONE, None),
-        Err(fault) => (fault.code, fault.message.as_deref()),
+        Err(error) => (error.code, error.message.as_deref()),
     }
 }
 
-/// The outcomes of all parts, or the refusal of the whole request for each of them.
-pub(super) fn each_told<T>(
+/// Yields the error code and message of each of `count` parts. If the whole request has failed,
+/// each part gets that error.
+pub(super) fn each_told/*>error_fields_per_part*/<T>(
     outcomes: &Result<Vec<Result<T, Fault>>, Fault>,
     count: usize,
 ) -> impl Iterator<Item = (ErrorCode, Option<&str>)> {
     (0..count).map(move |part| match outcomes {
         Ok(outcomes) => told(&outcomes[part]),
-        // A request may have millions of parts, so the sentence is not repeated for all.
-        Err(fault) => (
-            fault.code,
-            fault.message.as_deref().filter(|_| part < POLICY_PARTS_MAX),
+        // A request may have millions of parts, so only the first ones repeat the message.
+        Err(error) => (
+            error.code,
+            error.message.as_deref().filter(|_| part < POLICY_PARTS_MAX),
         ),
     })
 }

@@ -17,20 +17,25 @@ use corelog_wire::kafka::{
     ReassignableNodeResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
+/// The partition index under which a change of a topic's replication factor is reported.
+const ALL_PARTITIONS: i32 = -1;
+
+/// Handles ListPartitionReassignments: returns the reassignments in progress, of the requested
+/// partitions or of all.
 pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
     let request = ListPartitionReassignmentsRequest::decode(call.version, call.body())?;
-    let is_asked = |name: &str, partition: PartitionIndex| match &request.topics {
+    let is_requested = |name: &str, partition: PartitionIndex| match &request.topics {
         None => true,
         Some(topics) => topics.iter().any(|topic| {
-            topic.name == name && topic.partition_indexes.iter().any(|p| p == partition.0)
+            topic.name == name && topic.partition_indexes.iter().any(|index| index == partition.0)
         }),
     };
     let mut moves: BTreeMap<String, Vec<OngoingPartitionReassignment<'_>>> = BTreeMap::new();
     call.context.broker.image(|image| {
-        for (topic, partition, moving) in image.moves() {
-            if is_asked(&topic.name, partition.index) {
-                let under_way = moves.entry(topic.name.clone()).or_default();
-                under_way.push(ongoing(partition, moving));
+        for (topic, partition, reassignment) in image.moves() {
+            if is_requested(&topic.name, partition.index) {
+                let topic_moves = moves.entry(topic.name.clone()).or_default();
+                topic_moves.push(ongoing(partition, reassignment));
             }
         }
     });
@@ -46,13 +51,14 @@ pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn ongoing(partition: &Partition, moving: &Moving) -> OngoingPartitionReassignment<'static> {
+/// Builds the response entry for a partition that is being reassigned.
+fn ongoing/*>reassignment_to_wire*/(partition: &Partition, reassignment: &Moving) -> OngoingPartitionReassignment<'static> {
     OngoingPartitionReassignment {
         partition_index: partition.index.0,
         replicas: replicas::all(partition).into(),
         adding_replicas: replicas::adding(partition).into(),
         removing_replicas: replicas::removing(partition).into(),
-        corelog_reason: match moving.reason {
+        corelog_reason: match reassignment.reason {
             MoveReason::Asked => "asked",
             MoveReason::Drain => "drain",
             MoveReason::Replicas => "copies",
@@ -61,55 +67,50 @@ fn ongoing(partition: &Partition, moving: &Moving) -> OngoingPartitionReassignme
     }
 }
 
+/// Handles AlterPartitionReassignments: starts or cancels reassignments. corelog's extensions also
+/// set the states of nodes and the replication factors of topics.
 pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterPartitionReassignmentsRequest::decode(call.version, call.body())?;
-    let wait = limit(request.timeout_ms);
+    let timeout = limit(request.timeout_ms);
     let mut nodes = Vec::new();
-    for asked in request.corelog_nodes.iter() {
-        nodes.push((asked.node_id, set_state(call, &asked, wait).await.err()));
+    for node in request.corelog_nodes.iter() {
+        nodes.push((node.node_id, set_state(call, &node, timeout).await.err()));
     }
     let mut partitions = Vec::new();
-    let mut copies = Vec::new();
+    let mut factors = Vec::new();
     for topic in request.topics.iter() {
-        let asked = topic.partitions.iter().map(|partition| Reassignment {
+        let reassignments = topic.partitions.iter().map(|partition| Reassignment {
             topic: topic.name.to_owned(),
             partition: PartitionIndex(partition.partition_index),
             nodes: partition
                 .replicas
-                .map(|all| all.iter().map(NodeId).collect()),
+                .map(|node_ids| node_ids.iter().map(NodeId).collect()),
         });
-        partitions.extend(asked);
-        if let Ok(wanted @ 1..) = u16::try_from(topic.corelog_copies) {
-            copies.push((topic.name.to_owned(), wanted));
+        partitions.extend(reassignments);
+        if let Ok(factor @ 1..) = u16::try_from(topic.corelog_copies) {
+            factors.push((topic.name.to_owned(), factor));
         }
     }
-    let count = partitions.len();
-    let topics = copies.len();
-    let asked = AdminRequest::Reassign {
+    let partition_count = partitions.len();
+    let topic_count = factors.len();
+    let admin_request = AdminRequest::Reassign {
         partitions,
         keeps_count: !request.allow_replication_factor_change,
     };
-    let moved = admin(call, asked, wait, count, done).await;
-    let copied = admin(call, AdminRequest::SetCopies(copies), wait, topics, done).await;
-    let faults = |all: Vec<Result<(), corelog_broker::Error>>| {
-        let faults = all
-            .into_iter()
-            .map(|outcome| outcome.err().map(Fault::from));
-        faults.collect::<Vec<_>>()
-    };
-    let moved = faults(moved);
-    let copied = faults(copied);
-    let mut moved = moved.iter();
-    let mut copied = copied.iter();
+    let move_results = admin(call, admin_request, timeout, partition_count, done).await;
+    let factor_results = admin(call, AdminRequest::SetCopies(factors), timeout, topic_count, done).await;
+        let move_results = to_errors(move_results);
+        let factor_results = to_errors(factor_results);
+    let mut move_results = move_results.iter();
+    let mut factor_results = factor_results.iter();
     let responses = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(&mut moved);
+        let partitions = topic.partitions.iter().zip(&mut move_results);
         let mut outcomes: Vec<_> = partitions
-            .map(|(partition, fault)| outcome(partition.partition_index, fault.as_ref()))
+            .map(|(partition, error)| outcome(partition.partition_index, error.as_ref()))
             .collect();
         if topic.corelog_copies > 0 {
-            // Of all partitions of the topic.
-            let fault = copied.next().and_then(Option::as_ref);
-            outcomes.push(outcome(-1, fault));
+                        let error = factor_results.next().and_then(Option::as_ref);
+                        outcomes.push(outcome(ALL_PARTITIONS, error));
         }
         ReassignableTopicResponse {
             name: topic.name,
@@ -118,10 +119,10 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     });
     let nodes = nodes
         .iter()
-        .map(|(node_id, fault)| ReassignableNodeResponse {
+        .map(|(node_id, error)| ReassignableNodeResponse {
             node_id: *node_id,
-            error_code: code(fault.as_ref()),
-            error_message: fault.as_ref().and_then(|fault| fault.message.as_deref()),
+            error_code: code(error.as_ref()),
+            error_message: error.as_ref().and_then(|error| error.message.as_deref()),
         });
     Ok(call.reply(&AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change,
@@ -131,33 +132,43 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn outcome(partition_index: i32, fault: Option<&Fault>) -> ReassignablePartitionResponse<'_> {
+/// Returns the error to report for each result, or `None` for a success.
+fn to_errors(results: Vec<Result<(), corelog_broker::Error>>) -> Vec<Option<Fault>> {
+    results
+        .into_iter()
+        .map(|outcome| outcome.err().map(Fault::from))
+        .collect()
+}
+
+/// Builds a partition's entry in an AlterPartitionReassignments response.
+fn outcome/*>partition_result*/(partition_index: i32, error: Option<&Fault>) -> ReassignablePartitionResponse<'_> {
     ReassignablePartitionResponse {
         partition_index,
-        error_code: code(fault),
-        error_message: fault.and_then(|fault| fault.message.as_deref()),
+        error_code: code(error),
+        error_message: error.and_then(|error| error.message.as_deref()),
     }
 }
 
-fn code(fault: Option<&Fault>) -> ErrorCode {
-    fault.map_or(ErrorCode::NONE, |fault| fault.code)
+fn code/*>error_code_or_none*/(error: Option<&Fault>) -> ErrorCode {
+    error.map_or(ErrorCode::NONE, |error| error.code)
 }
 
-async fn set_state(call: &Call, asked: &ReassignableNode, wait: Duration) -> Result<(), Fault> {
-    let state = match asked.state {
+/// Has the controller mark a node as active, draining or leaving.
+async fn set_state/*>set_node_state*/(call: &Call, requested: &ReassignableNode, timeout: Duration) -> Result<(), Fault> {
+    let state = match requested.state {
         1 => NodeState::Active,
         2 => NodeState::Draining,
         3 => NodeState::Leaving,
         _ => {
             return Err(Fault::new(
                 ErrorCode::INVALID_REQUEST,
-                "no such state of a node",
+                "unknown node state",
             ));
         }
     };
-    let node = NodeId(asked.node_id);
+    let node = NodeId(requested.node_id);
     let request = AdminRequest::SetNodeState { node, state };
-    let outcomes = admin(call, request, wait, 1, done).await;
-    let refusal = outcomes.into_iter().find_map(Result::err);
-    refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
+    let outcomes = admin(call, request, timeout, 1, done).await;
+    let error = outcomes.into_iter().find_map(Result::err);
+    error.map_or(Ok(()), |error| Err(error.into()))
 }

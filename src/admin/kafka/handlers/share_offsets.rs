@@ -1,13 +1,13 @@
-//! Where share groups stand in partitions: shown, moved and forgotten.
+//! DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets (KIP-932).
 
 use std::collections::BTreeMap;
 
 use corelog_base::{Offset, TopicId};
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::Request as GroupRequest;
-use corelog_coordinator::shares::{Reply as Answer, Request};
+use corelog_coordinator::shares::{Reply as ShareReply, Request};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::groups::ask as ask_group;
+use corelog_front::kafka::handlers::groups::ask as call_group_coordinator;
 use corelog_front::kafka::handlers::share_group::described;
 use corelog_front::kafka::handlers::shares::{ask, check, end, key, patience};
 use corelog_front::kafka::share_sessions::Place;
@@ -23,35 +23,40 @@ use corelog_wire::kafka::{
     DescribeShareGroupOffsetsResponseTopic, ErrorCode,
 };
 
-/// A group's place in a partition, and how far behind that is.
-type Told = Result<(Offset, i64), ErrorCode>;
+/// A share group's start offset in a partition and its lag in records, or the error.
+type Told/*>StartOffsetAndLag*/ = Result<(Offset, i64), ErrorCode>;
 
-struct Topic {
+/// A share group's start offsets and lags in the partitions of one topic.
+struct Topic/*>TopicShareOffsets*/ {
     name: String,
     id: TopicId,
+    /// The index of each partition, with its result.
     partitions: Vec<(i32, Told)>,
 }
 
-/// Zero if there is no such topic.
-fn id_of(call: &Call, name: &str) -> Result<TopicId, ErrorCode> {
+/// Checks the ACLs of the topic `name`, and returns its id, or the zero id if there is no such
+/// topic.
+fn id_of/*>authorized_topic_id*/(call: &Call, name: &str) -> Result<TopicId, ErrorCode> {
     call.rights().topic(name)?;
     let broker = &call.context.broker;
-    let found = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
-    Ok(found.unwrap_or(TopicId::ZERO))
+    let id = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
+    Ok(id.unwrap_or(TopicId::ZERO))
 }
 
-/// A place of a topic by name: an id that nobody knows is a name that nobody knows.
-fn check_named(call: &Call, place: Place) -> Result<(), ErrorCode> {
-    check(call, place).map_err(|_| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+/// Checks that a partition exists and is allowed. The client has given the topic by name, so every
+/// failure is `UNKNOWN_TOPIC_OR_PARTITION`, and never an unknown id.
+fn check_named/*>check_named_partition*/(call: &Call, partition: Place) -> Result<(), ErrorCode> {
+    check(call, partition).map_err(|_| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
+/// Handles DescribeShareGroupOffsets: returns each group's start offset and lag per partition.
 pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeShareGroupOffsetsRequest::decode(call.version, call.body())?;
     let mut groups = Vec::new();
     for group in request.groups.iter() {
         groups.push((group.group_id, describe_one(call, &group).await));
     }
-    let rows = groups.iter().map(|(group_id, told)| match told {
+    let rows = groups.iter().map(|(group_id, outcome)| match outcome {
         Ok(topics) => DescribeShareGroupOffsetsResponseGroup {
             group_id,
             topics: topics.iter().map(row).collect(),
@@ -70,15 +75,17 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     }))
 }
 
-async fn describe_one(
+/// Returns a share group's start offsets and lags in the requested partitions. Without a list of
+/// topics, covers all the group's topics that the client may describe.
+async fn describe_one/*>describe_group_offsets*/(
     call: &Call,
-    asked: &DescribeShareGroupOffsetsRequestGroup<'_>,
+    request: &DescribeShareGroupOffsetsRequestGroup<'_>,
 ) -> Result<Vec<Topic>, ErrorCode> {
-    let group = described(call, asked.group_id).await?;
-    let wanted: Vec<(String, Result<TopicId, ErrorCode>, Vec<i32>)> = match &asked.topics {
+    let group = described(call, request.group_id).await?;
+    let selected: Vec<(String, Result<TopicId, ErrorCode>, Vec<i32>)> = match &request.topics {
         None => call.context.broker.image(|image| {
-            let begun = group.begun.into_iter();
-            begun
+            let group_topics = group.begun.into_iter();
+            group_topics
                 .filter(|(_, name, _)| call.rights().sees(image, ResourceType::Topic, name))
                 .map(|(id, name, partitions)| (name, Ok(id), partitions))
                 .collect()
@@ -96,14 +103,14 @@ async fn describe_one(
             .collect(),
     };
     let mut topics = Vec::new();
-    for (name, id, indexes) in wanted {
+    for (name, id, indexes) in selected {
         let mut partitions = Vec::new();
         for index in indexes {
-            let told = match id {
-                Ok(id) => tell(call, asked.group_id, (id, index)).await,
+            let outcome = match id {
+                Ok(id) => tell(call, request.group_id, (id, index)).await,
                 Err(code) => Err(code),
             };
-            partitions.push((index, told));
+            partitions.push((index, outcome));
         }
         topics.push(Topic {
             name,
@@ -114,13 +121,16 @@ async fn describe_one(
     Ok(topics)
 }
 
-async fn tell(call: &Call, group: &str, place: Place) -> Told {
-    check_named(call, place)?;
-    let key = key(group, place);
-    let until = Some(patience(&call.context));
-    match ask(&call.context, &key, Request::Read(key.clone()), until).await? {
-        Answer::Position(position) => {
-            let end = end(call, place).await?;
+/// Returns a share group's start offset and lag in one partition. Both are -1 if the group has no
+/// state there.
+async fn tell/*>read_start_and_lag*/(call: &Call, group: &str, partition: Place) -> Told {
+    check_named(call, partition)?;
+    let key = key(group, partition);
+    let deadline = Some(patience(&call.context));
+    match ask(&call.context, &key, Request::Read(key.clone()), deadline).await? {
+        ShareReply::Position(position) => {
+            let end = end(call, partition).await?;
+            // Records past the start offset that are already finished don't count as lag.
             let lag = end.0 - position.start.0 - position.done;
             Ok((position.start, lag.max(0)))
         }
@@ -128,8 +138,9 @@ async fn tell(call: &Call, group: &str, place: Place) -> Told {
     }
 }
 
-fn row(topic: &Topic) -> DescribeShareGroupOffsetsResponseTopic<'_> {
-    let partitions = topic.partitions.iter().map(|(index, told)| match told {
+/// Builds a topic's entry in a DescribeShareGroupOffsets response.
+fn row/*>topic_result*/(topic: &Topic) -> DescribeShareGroupOffsetsResponseTopic<'_> {
+    let partitions = topic.partitions.iter().map(|(index, outcome)| match outcome {
         Ok((start, lag)) => DescribeShareGroupOffsetsResponsePartition {
             partition_index: *index,
             start_offset: start.0,
@@ -151,26 +162,28 @@ fn row(topic: &Topic) -> DescribeShareGroupOffsetsResponseTopic<'_> {
     }
 }
 
-/// Says that a share group without members has places in these partitions. Makes the group if there is
-/// none.
-async fn begin(call: &Call, request: &AlterShareGroupOffsetsRequest<'_>) -> Result<(), ErrorCode> {
+/// Records at the group coordinator that the share group has state in the request's partitions.
+/// Creates the group if it doesn't exist, and fails if it has members.
+async fn begin/*>register_partitions*/(call: &Call, request: &AlterShareGroupOffsetsRequest<'_>) -> Result<(), ErrorCode> {
     call.rights().group(request.group_id)?;
     confirm_names(&call.context.broker).await?;
-    let mut places = Vec::new();
+    let mut valid_partitions = Vec::new();
     for topic in request.topics.iter() {
+        // Skip denied and unknown partitions here. The caller reports their errors.
         let Ok(id) = id_of(call, topic.topic_name) else {
             continue;
         };
         let partitions = topic.partitions.iter().map(|p| (id, p.partition_index));
-        places.extend(partitions.filter(|place| check(call, *place).is_ok()));
+        valid_partitions.extend(partitions.filter(|partition| check(call, *partition).is_ok()));
     }
-    let asked = GroupRequest::BeginShared {
+    let group_request = GroupRequest::BeginShared {
         group: request.group_id.to_owned(),
-        places,
+        places: valid_partitions,
     };
-    ask_group(call, request.group_id, asked).await.map(drop)
+    call_group_coordinator(call, request.group_id, group_request).await.map(drop)
 }
 
+/// Handles AlterShareGroupOffsets: sets the start offsets of a share group that has no members.
 pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterShareGroupOffsetsRequest::decode(call.version, call.body())?;
     if let Err(error_code) = begin(call, &request).await {
@@ -187,11 +200,11 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
         for partition in topic.partitions.iter() {
             let index = partition.partition_index;
             let start = Offset(partition.start_offset.max(0));
-            let set = match id {
+            let outcome = match id {
                 Ok(id) => set(call, request.group_id, (id, index), start).await,
                 Err(code) => Err(code),
             };
-            let code = set.err().unwrap_or_default();
+            let code = outcome.err().unwrap_or_default();
             partitions.push(AlterShareGroupOffsetsResponsePartition {
                 partition_index: partition.partition_index,
                 error_code: code,
@@ -210,30 +223,33 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-async fn set(call: &Call, group: &str, place: Place, start: Offset) -> Result<(), ErrorCode> {
-    check_named(call, place)?;
-    let key = key(group, place);
-    let asked = Request::Set {
+/// Has the share coordinator set a group's start offset in one partition.
+async fn set/*>set_start_offset*/(call: &Call, group: &str, partition: Place, start: Offset) -> Result<(), ErrorCode> {
+    check_named(call, partition)?;
+    let key = key(group, partition);
+    let request = Request::Set {
         key: key.clone(),
         start,
     };
-    let until = Some(patience(&call.context));
-    ask(&call.context, &key, asked, until).await.map(drop)
+    let deadline = Some(patience(&call.context));
+    ask(&call.context, &key, request, deadline).await.map(drop)
 }
 
+/// Handles DeleteShareGroupOffsets: deletes the state of a share group without members in the
+/// requested topics.
 pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteShareGroupOffsetsRequest::decode(call.version, call.body())?;
-    let refused = |error_code: ErrorCode| DeleteShareGroupOffsetsResponse {
+    let error_response = |error_code: ErrorCode| DeleteShareGroupOffsetsResponse {
         error_code,
         error_message: error_code.name(),
         ..Default::default()
     };
     let group = match described(call, request.group_id).await {
         Ok(group) if group.members.is_empty() => group,
-        Ok(_) => return Ok(call.reply(&refused(ErrorCode::NON_EMPTY_GROUP))),
-        Err(code) => return Ok(call.reply(&refused(code))),
+        Ok(_) => return Ok(call.reply(&error_response(ErrorCode::NON_EMPTY_GROUP))),
+        Err(code) => return Ok(call.reply(&error_response(code))),
     };
-    let begun: BTreeMap<String, (TopicId, Vec<i32>)> = group
+    let group_topics: BTreeMap<String, (TopicId, Vec<i32>)> = group
         .begun
         .into_iter()
         .map(|(id, name, partitions)| (name, (id, partitions)))
@@ -242,16 +258,16 @@ pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     for topic in request.topics.iter() {
         let name = topic.topic_name;
         let allowed = call.rights().topic(name).map_err(ErrorCode::from);
-        let found =
-            allowed.and_then(|()| begun.get(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-        let done = match found {
+        let topic_state =
+            allowed.and_then(|()| group_topics.get(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        let outcome = match topic_state {
             Ok((id, partitions)) => forget(call, request.group_id, *id, partitions).await,
             Err(code) => Err(code),
         };
-        let code = done.err().unwrap_or_default();
+        let code = outcome.err().unwrap_or_default();
         rows.push(DeleteShareGroupOffsetsResponseTopic {
             topic_name: name,
-            topic_id: found.map_or(TopicId::ZERO, |(id, _)| *id),
+            topic_id: topic_state.map_or(TopicId::ZERO, |(id, _)| *id),
             error_code: code,
             error_message: code.name().filter(|_| !code.is_none()),
         });
@@ -262,8 +278,11 @@ pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// The places first: what the group does not name any more would not be found again.
-pub(super) async fn forget(
+/// Deletes a share group's state in a topic's partitions, and then removes the topic from the
+/// group.
+///
+/// The order matters: state that the group no longer lists could not be found again.
+pub(super) async fn forget/*>delete_topic_share_state*/(
     call: &Call,
     group: &str,
     topic: TopicId,
@@ -271,12 +290,12 @@ pub(super) async fn forget(
 ) -> Result<(), ErrorCode> {
     for partition in partitions {
         let key = key(group, (topic, *partition));
-        let until = Some(patience(&call.context));
-        ask(&call.context, &key, Request::Delete(key.clone()), until).await?;
+        let deadline = Some(patience(&call.context));
+        ask(&call.context, &key, Request::Delete(key.clone()), deadline).await?;
     }
-    let asked = GroupRequest::ForgetShared {
+    let request = GroupRequest::ForgetShared {
         group: group.to_owned(),
         topic,
     };
-    ask_group(call, group, asked).await.map(drop)
+    call_group_coordinator(call, group, request).await.map(drop)
 }

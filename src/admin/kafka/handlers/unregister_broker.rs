@@ -1,5 +1,5 @@
-//! UnregisterBroker: what `corelog cluster remove` asks for. The node's replicas move to other nodes, and then it leaves
-//! the cluster. The answer comes when this has started.
+//! UnregisterBroker, which has the effect of `corelog cluster remove`: the node's replicas move to
+//! other nodes, and then it leaves the cluster.
 
 use std::time::Duration;
 
@@ -11,31 +11,35 @@ use corelog_front::kafka::handlers::admin::{admin, done};
 use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-/// The request has no timeout of its own. Kafka's admin client waits 30 s.
-const WAIT_MAX: Duration = Duration::from_secs(25);
+/// How long to wait for the controller. The request carries no timeout, and Kafka's admin client
+/// waits 30 seconds.
+const WAIT_MAX/*>CONTROLLER_TIMEOUT*/: Duration = Duration::from_secs(25);
 
+/// Handles UnregisterBroker. Responds once the removal of the node has started, not when it is
+/// complete.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = UnregisterBrokerRequest::decode(call.version, call.body())?;
-    let fault = remove(call, NodeId(request.broker_id)).await.err();
+    let error = remove(call, NodeId(request.broker_id)).await.err();
     Ok(call.reply(&UnregisterBrokerResponse {
-        error_code: fault.as_ref().map_or(ErrorCode::NONE, |fault| fault.code),
-        error_message: fault.as_ref().and_then(|fault| fault.message.as_deref()),
+        error_code: error.as_ref().map_or(ErrorCode::NONE, |error| error.code),
+        error_message: error.as_ref().and_then(|error| error.message.as_deref()),
         ..Default::default()
     }))
 }
 
-async fn remove(call: &Call, node: NodeId) -> Result<(), Fault> {
+/// Has the controller mark `node` as leaving the cluster.
+async fn remove/*>start_node_removal*/(call: &Call, node: NodeId) -> Result<(), Fault> {
     let state = NodeState::Leaving;
     let request = AdminRequest::SetNodeState { node, state };
     let outcomes = admin(call, request, WAIT_MAX, 1, done).await;
-    let is_known = || {
+    let is_registered = || {
         call.context
             .broker
             .image(|image| image.node(node).is_some())
     };
     match outcomes.into_iter().find_map(Result::err) {
         None => Ok(()),
-        Some(Error::Cluster(refusal)) if !is_known() => Err(Fault::new(
+        Some(Error::Cluster(refusal)) if !is_registered() => Err(Fault::new(
             ErrorCode::BROKER_ID_NOT_REGISTERED,
             refusal.message,
         )),

@@ -1,4 +1,4 @@
-//! UpdateFeatures: the cluster's level is finalized, or the scope of ACLs is set. No other feature of this broker changes.
+//! UpdateFeatures. Only the cluster's feature level and the scope of ACLs can change.
 
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::{ACL_SCOPE_FEATURE, AclScope, Kind, LEVEL_FEATURE};
@@ -11,16 +11,18 @@ use corelog_wire::kafka::{
     UpdateFeaturesResponse,
 };
 
+/// Handles UpdateFeatures: finalizes the cluster's feature level, or sets the scope of ACLs.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = UpdateFeaturesRequest::decode(call.version, call.body())?;
-    // As in Kafka, the first refusal is the outcome of the whole request. Only one feature can change, and it comes last.
+    // As in Kafka, the first error fails the whole request. Among several updates only the feature
+    // level can change, so apply it last, when all others have passed.
     let mut updates: Vec<_> = request.feature_updates.iter().collect();
     updates.sort_by_key(|update| update.feature == LEVEL_FEATURE);
     for update in &updates {
-        if let Err(fault) = finalize(call, update, &request).await {
+        if let Err(error) = finalize(call, update, &request).await {
             return Ok(call.reply(&UpdateFeaturesResponse {
-                error_code: fault.code,
-                error_message: fault.message.as_deref(),
+                error_code: error.code,
+                error_message: error.message.as_deref(),
                 ..Default::default()
             }));
         }
@@ -37,21 +39,23 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-async fn finalize(
+/// Applies one update of the feature level or the ACL scope. For any other feature, accepts only
+/// its current level.
+async fn finalize/*>apply_feature_update*/(
     call: &Call,
     update: &FeatureUpdateKey<'_>,
     request: &UpdateFeaturesRequest<'_>,
 ) -> Result<(), Fault> {
-    let refused = |why: &str| Err(Fault::new(ErrorCode::INVALID_UPDATE_VERSION, why));
+    let refused = |message: &str| Err(Fault::new(ErrorCode::INVALID_UPDATE_VERSION, message));
     if update.feature == ACL_SCOPE_FEATURE {
         return set_acl_scope(call, update.max_version_level, request).await;
     }
     if update.feature != LEVEL_FEATURE {
         let level = call.context.broker.image(|image| image.level());
         return match finalized(update.feature, level) {
-            Some(present) if present == update.max_version_level => Ok(()),
-            Some(present) => refused(&format!(
-                "{} stays at {present}: only {LEVEL_FEATURE} can be changed",
+            Some(current) if current == update.max_version_level => Ok(()),
+            Some(current) => refused(&format!(
+                "{} stays at {current}: only {LEVEL_FEATURE} can be changed",
                 update.feature
             )),
             None => refused("corelog doesn't have this feature"),
@@ -60,24 +64,28 @@ async fn finalize(
     let Ok(level @ 1..) = u16::try_from(update.max_version_level) else {
         return refused("the feature level can't be disabled");
     };
-    let asked = AdminRequest::Finalize {
+    let admin_request = AdminRequest::Finalize {
         level,
         validate_only: request.validate_only,
     };
-    let outcomes = admin(call, asked, limit(request.timeout_ms), 1, done).await;
+    let outcomes = admin(call, admin_request, limit(request.timeout_ms), 1, done).await;
     match outcomes.into_iter().collect::<Result<(), Error>>() {
         Err(Error::Cluster(error)) if error.kind == Kind::InvalidRequest => refused(&error.message),
         outcome => outcome.map_err(Fault::from),
     }
 }
 
-/// Only the controller gives a cluster its first scope. Otherwise any client of an open cluster could lock all others out.
+/// Sets whether each node decides on enforcing ACLs (level 0), or the whole cluster enforces them
+/// (level 1).
+///
+/// Only the controller gives a cluster its first scope. Otherwise any client of an open cluster
+/// could lock all others out.
 async fn set_acl_scope(
     call: &Call,
     level: i16,
     request: &UpdateFeaturesRequest<'_>,
 ) -> Result<(), Fault> {
-    let refused = |why: &str| Err(Fault::new(ErrorCode::INVALID_UPDATE_VERSION, why));
+    let refused = |message: &str| Err(Fault::new(ErrorCode::INVALID_UPDATE_VERSION, message));
     let scope = match (level, request.feature_updates.len()) {
         (0, 1) => AclScope::PerNode,
         (1, 1) => AclScope::Cluster,
@@ -92,9 +100,9 @@ async fn set_acl_scope(
             "the cluster takes over the enforcement of ACLs by itself, once all nodes enforce them and the upgrade is \
              finalized: see 'corelog cluster health' and 'corelog cluster upgrade'",
         ),
-        (Some(present), _) if present != scope && !request.validate_only => {
-            let asked = AdminRequest::Policy(broker.image(|image| image.scope_request(scope)));
-            let outcomes = admin(call, asked, limit(request.timeout_ms), 1, done).await;
+        (Some(current), _) if current != scope && !request.validate_only => {
+            let admin_request = AdminRequest::Policy(broker.image(|image| image.scope_request(scope)));
+            let outcomes = admin(call, admin_request, limit(request.timeout_ms), 1, done).await;
             Ok(outcomes.into_iter().collect::<Result<(), Error>>()?)
         }
         _ => Ok(()),

@@ -15,22 +15,24 @@ use corelog_wire::kafka::{
 
 use super::policy::{change, check_count, each_told, refusal};
 
-/// About what a user takes in a response, decoded and encoded.
-const USER_BYTES: u64 = 512;
+/// The estimated memory for one user in a response, decoded and encoded.
+const USER_BYTES/*>DESCRIBED_USER_BYTES*/: u64 = 512;
 
+/// Handles DescribeUserScramCredentials: returns the mechanisms and iteration counts of the
+/// requested users, or of all users.
 pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeUserScramCredentialsRequest::decode(call.version, call.body())?;
-    let asked = request.users.unwrap_or_default();
+    let requested = request.users.unwrap_or_default();
     let broker = &call.context.broker;
-    let names = || asked.iter().map(|user| user.name);
-    let count = match asked.len() {
+    let names = || requested.iter().map(|user| user.name);
+    let count = match requested.len() {
         0 => broker.image(|image| image.users().iter().len()),
-        named => named,
+        count => count,
     };
-    if let Err(fault) = check_count(asked.len()) {
+    if let Err(error) = check_count(requested.len()) {
         return Ok(call.reply(&DescribeUserScramCredentialsResponse {
-            error_code: fault.code,
-            error_message: fault.message.as_deref(),
+            error_code: error.code,
+            error_message: error.message.as_deref(),
             ..Default::default()
         }));
     }
@@ -39,31 +41,31 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     let users = broker.image(|image| {
         let users = image.users();
         let mut seen = BTreeSet::new();
-        let own =
+        let to_owned =
             |(name, credentials): (&str, &[Credential])| (name.to_owned(), credentials.to_vec());
-        let named = names().filter(|name| seen.insert(*name));
-        if asked.is_empty() {
-            users.iter().map(own).collect::<Vec<_>>()
+        let distinct_names = names().filter(|name| seen.insert(*name));
+        if requested.is_empty() {
+            users.iter().map(to_owned).collect::<Vec<_>>()
         } else {
-            named.map(|name| own((name, users.of(name)))).collect()
+            distinct_names.map(|name| to_owned((name, users.of(name)))).collect()
         }
     });
     let repeated = repeated(names());
     let results = users.iter().map(|(name, credentials)| {
-        let refused = |error_code, why| DescribeUserScramCredentialsResult {
+        let error_result = |error_code, message| DescribeUserScramCredentialsResult {
             user: name,
             error_code,
-            error_message: Some(why),
+            error_message: Some(message),
             ..Default::default()
         };
         match credentials.as_slice() {
             _ if repeated.contains(name.as_str()) => {
-                refused(ErrorCode::DUPLICATE_RESOURCE, "the user is named twice")
+                error_result(ErrorCode::DUPLICATE_RESOURCE, "the user is named twice")
             }
-            [] => refused(ErrorCode::RESOURCE_NOT_FOUND, "there is no such user"),
-            all => DescribeUserScramCredentialsResult {
+            [] => error_result(ErrorCode::RESOURCE_NOT_FOUND, "there is no such user"),
+            credentials => DescribeUserScramCredentialsResult {
                 user: name,
-                credential_infos: infos(all).into(),
+                credential_infos: infos(credentials).into(),
                 ..Default::default()
             },
         }
@@ -75,6 +77,8 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     Ok(call.reply(&response).holding(credit))
 }
 
+/// Handles AlterUserScramCredentials: has the controller set and delete SCRAM credentials, and
+/// returns one result per user.
 pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterUserScramCredentialsRequest::decode(call.version, call.body())?;
     // A user that is named twice gets one result.
@@ -82,7 +86,7 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let names: Vec<&str> = named(&request).filter(|name| seen.insert(*name)).collect();
     let outcomes = match check_count(request.deletions.len() + request.upsertions.len()) {
         Ok(()) => Ok(change(call, parts(&request), PolicyRequest::AlterUsers).await),
-        Err(fault) => Err(fault),
+        Err(error) => Err(error),
     };
     let results = names.iter().zip(each_told(&outcomes, names.len()));
     let results =
@@ -99,29 +103,31 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn named<'a>(request: &AlterUserScramCredentialsRequest<'a>) -> impl Iterator<Item = &'a str> {
-    let deleted = request.deletions.iter().map(|asked| asked.name);
-    deleted.chain(request.upsertions.iter().map(|asked| asked.name))
+/// Yields the user of each deletion and then of each upsertion, including duplicates.
+fn named/*>user_names*/<'a>(request: &AlterUserScramCredentialsRequest<'a>) -> impl Iterator<Item = &'a str> {
+    let deleted = request.deletions.iter().map(|requested| requested.name);
+    deleted.chain(request.upsertions.iter().map(|requested| requested.name))
 }
 
-/// One per user.
-fn parts(request: &AlterUserScramCredentialsRequest<'_>) -> Vec<Result<UserChange, Fault>> {
-    if let Some(both) = twins(request) {
-        return vec![Ok(both)];
+/// Returns one validated change per distinct user, in the order of [`named`]. Naming a user twice
+/// is an error, except for twin credentials.
+fn parts/*>parse_user_changes*/(request: &AlterUserScramCredentialsRequest<'_>) -> Vec<Result<UserChange, Fault>> {
+    if let Some(twin_change) = twins(request) {
+        return vec![Ok(twin_change)];
     }
     let repeated = repeated(named(request));
     let mut seen = BTreeSet::new();
-    let deletions = request.deletions.iter().map(|asked| deletion(&asked));
-    let changes = deletions.chain(request.upsertions.iter().map(|asked| upsertion(&asked)));
+    let deletions = request.deletions.iter().map(|requested| deletion(&requested));
+    let changes = deletions.chain(request.upsertions.iter().map(|requested| upsertion(&requested)));
     let parts = named(request)
         .zip(changes)
         .filter(|(name, _)| seen.insert(*name));
     let parts = parts.map(|(name, change)| {
         let change = change?;
         change.check().map_err(refusal)?;
-        let why = "a request changes one credential per user: send one request per mechanism";
+        let message = "a request changes one credential per user: send one request per mechanism";
         if repeated.contains(name) {
-            Err(Fault::new(ErrorCode::DUPLICATE_RESOURCE, why))
+            Err(Fault::new(ErrorCode::DUPLICATE_RESOURCE, message))
         } else {
             Ok(change)
         }
@@ -129,12 +135,15 @@ fn parts(request: &AlterUserScramCredentialsRequest<'_>) -> Vec<Result<UserChang
     parts.collect()
 }
 
-/// corelog's own client sets both credentials in one request, so the user never lacks one of them.
-fn twins(request: &AlterUserScramCredentialsRequest<'_>) -> Option<UserChange> {
+/// Returns a single change if the request consists of exactly two twin credentials of one user, one
+/// per SCRAM mechanism.
+///
+/// corelog's own client sets both in one request, so that the user never lacks one of them.
+fn twins/*>parse_twin_credentials*/(request: &AlterUserScramCredentialsRequest<'_>) -> Option<UserChange> {
     if (request.deletions.len(), request.upsertions.len()) != (0, 2) {
         return None;
     }
-    let mut changes = request.upsertions.iter().map(|asked| upsertion(&asked));
+    let mut changes = request.upsertions.iter().map(|requested| upsertion(&requested));
     let mut first = changes.next()?.ok()?;
     let second = changes.next()?.ok()?;
     let are_twins = first.name == second.name && first.set.first()?.is_twin_of(second.set.first()?);
@@ -142,7 +151,8 @@ fn twins(request: &AlterUserScramCredentialsRequest<'_>) -> Option<UserChange> {
     are_twins.then_some(first)
 }
 
-fn infos(credentials: &[Credential]) -> Vec<ScramCredential> {
+/// Returns the mechanism and the iteration count of each credential, sorted by mechanism.
+fn infos/*>credential_infos*/(credentials: &[Credential]) -> Vec<ScramCredential> {
     let infos = credentials.iter().map(|credential| ScramCredential {
         mechanism: credential.mechanism().number(),
         iterations: i32::try_from(credential.iterations()).unwrap_or(i32::MAX),
@@ -152,14 +162,16 @@ fn infos(credentials: &[Credential]) -> Vec<ScramCredential> {
     infos
 }
 
-fn deletion(asked: &ScramCredentialDeletion<'_>) -> Result<UserChange, Fault> {
-    let mut change = no_change(asked.name)?;
-    change.delete.push(mechanism(asked.mechanism)?);
+/// Converts the deletion of one credential to a change of its user.
+fn deletion/*>parse_deletion*/(requested: &ScramCredentialDeletion<'_>) -> Result<UserChange, Fault> {
+    let mut change = no_change(requested.name)?;
+    change.delete.push(mechanism(requested.mechanism)?);
     Ok(change)
 }
 
-/// As in Kafka, a wrong name is told before any other fault.
-fn no_change(name: &str) -> Result<UserChange, Fault> {
+/// Validates a user name, and returns a change that sets and deletes nothing yet. As in Kafka, an
+/// invalid name is reported before any other error.
+fn no_change/*>empty_user_change*/(name: &str) -> Result<UserChange, Fault> {
     let change = UserChange {
         name: name.to_owned(),
         set: Vec::new(),
@@ -169,25 +181,27 @@ fn no_change(name: &str) -> Result<UserChange, Fault> {
     Ok(change)
 }
 
-/// The salted password is enough to log in. Only the keys that follow from it leave this function.
-fn upsertion(asked: &ScramCredentialUpsertion<'_>) -> Result<UserChange, Fault> {
-    let mut change = no_change(asked.name)?;
-    let mechanism = mechanism(asked.mechanism)?;
+/// Converts an upsertion to a change that sets the user's credential.
+///
+/// The salted password is enough to log in, so only the keys derived from it leave this function.
+fn upsertion/*>parse_upsertion*/(requested: &ScramCredentialUpsertion<'_>) -> Result<UserChange, Fault> {
+    let mut change = no_change(requested.name)?;
+    let mechanism = mechanism(requested.mechanism)?;
     let name = mechanism.name();
-    let bytes = mechanism.key_bytes();
-    if asked.salted_password.len() != bytes {
-        let why = format!("a salted password of {name} has {bytes} bytes");
-        return Err(Fault::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, why));
+    let key_bytes = mechanism.key_bytes();
+    if requested.salted_password.len() != key_bytes {
+        let message = format!("a salted password of {name} has {key_bytes} bytes");
+        return Err(Fault::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, message));
     }
     let hash = match mechanism {
         ScramMechanism::Sha256 => Hash::Sha256,
         ScramMechanism::Sha512 => Hash::Sha512,
     };
-    let salt = asked.salt;
-    let iterations = u32::try_from(asked.iterations).unwrap_or(0);
+    let salt = requested.salt;
+    let iterations = u32::try_from(requested.iterations).unwrap_or(0);
     let keys = corelog_auth::Credential::from_salted_password(
         hash,
-        asked.salted_password,
+        requested.salted_password,
         salt,
         iterations,
     );
@@ -202,9 +216,10 @@ fn upsertion(asked: &ScramCredentialUpsertion<'_>) -> Result<UserChange, Fault> 
     Ok(change)
 }
 
-fn mechanism(number: i8) -> Result<ScramMechanism, Fault> {
+/// Converts Kafka's code for a SCRAM mechanism.
+fn mechanism/*>parse_mechanism*/(number: i8) -> Result<ScramMechanism, Fault> {
     ScramMechanism::of_number(number).ok_or_else(|| {
-        let why = "the mechanism is neither SCRAM-SHA-256 nor SCRAM-SHA-512";
-        Fault::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, why)
+        let message = "the mechanism is neither SCRAM-SHA-256 nor SCRAM-SHA-512";
+        Fault::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, message)
     })
 }

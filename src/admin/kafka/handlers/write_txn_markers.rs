@@ -1,5 +1,5 @@
-//! WriteTxnMarkers: ends of transactions, of other brokers' coordinators and of tools that end a
-//! hanging transaction.
+//! WriteTxnMarkers, which comes from other brokers' coordinators and from tools that end a hanging
+//! transaction.
 
 use corelog_base::{ProducerEpoch, ProducerId};
 use corelog_broker::{EndMarker, MarkerEpoch, MarkerPart};
@@ -11,9 +11,10 @@ use corelog_wire::kafka::{
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-/// From this transaction version on, each transaction has an epoch of its own (KIP-890).
-const EPOCHS_VERSION_MIN: i8 = 2;
+/// The first transaction version in which each transaction has its own producer epoch (KIP-890).
+const EPOCHS_VERSION_MIN/*>EPOCH_BUMP_VERSION_MIN*/: i8 = 2;
 
+/// Handles WriteTxnMarkers: appends a commit or abort marker to each requested partition.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = WriteTxnMarkersRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
@@ -43,7 +44,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
                             |(partition_index, written)| WritableTxnMarkerPartitionResult {
                                 partition_index,
                                 error_code: written
-                                    .map_or_else(|fault| fault.code, |()| ErrorCode::NONE),
+                                    .map_or_else(|error| error.code, |()| ErrorCode::NONE),
                             },
                         )
                         .collect(),
@@ -55,7 +56,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn part(
+/// Resolves one partition of a transaction marker, and builds the broker's request to write the
+/// marker there.
+fn part/*>marker_for_partition*/(
     call: &Call,
     marker: &WritableTxnMarker<'_>,
     topic: &str,
