@@ -1,52 +1,56 @@
-//! The tries of one call, until its time is up.
+//! Retries one call with back-off until its time limit.
 
 use std::time::Duration;
 
 use corelog_base::Pauses;
 use tokio::time::{Instant, sleep};
 
-/// What a [`Backoff`] needs to know of an error.
-pub trait Failure {
-    /// Whether the same call may succeed later.
-    fn may_pass(&self) -> bool;
-    /// Whether a broker has said that it has no such topic.
-    fn names_unknown_topic(&self) -> bool;
+/// Classifies an error, so that a [`Backoff`] can decide whether to retry.
+pub trait Failure/*>RetriableError*/ {
+    /// Returns whether the same call may succeed later.
+    fn may_pass/*>should_retry*/(&self) -> bool;
+    /// Returns whether a broker has responded that the topic doesn't exist.
+    fn names_unknown_topic/*>reports_unknown_topic*/(&self) -> bool;
 }
 
-/// Decides whether a call is tried again, and when.
+/// Decides whether a failed call is retried, and sleeps before the retry.
 #[derive(Debug)]
 pub struct Backoff {
+    /// Generates the delay before each retry.
     pauses: Pauses,
-    began: Instant,
-    time: Duration,
+    began/*>started_at*/: Instant,
+    /// How long after the start a retry may begin.
+    time/*>retry_for*/: Duration,
     unknown_topic_tries_left: u32,
 }
 
 impl Backoff {
-    /// No try starts later than `time` from now.
-    pub fn new(pauses: Pauses, time: Duration) -> Self {
+    /// Starts the clock for one call. No retry begins later than `retry_for` from now.
+    pub fn new(pauses: Pauses, retry_for: Duration) -> Self {
         Self {
             pauses,
             began: Instant::now(),
-            time,
+            time: retry_for,
             unknown_topic_tries_left: u32::MAX,
         }
     }
 
-    /// Gives up on an unknown topic after so many tries. The topic may be new, but more often its name is wrong.
+    /// Limits the attempts that may fail with an unknown topic. The topic may be new, but more
+    /// often its name is wrong.
     pub fn unknown_topic_tries(mut self, tries: u32) -> Self {
         self.unknown_topic_tries_left = tries;
         self
     }
 
-    /// Waits before the next try. `note` is told of the error and the pause first.
+    /// Sleeps until the next attempt is due. It first calls `on_retry` with the error and the
+    /// delay.
     ///
     /// # Errors
-    /// The error given, if it will not pass or the time is up.
-    pub async fn again<E: Failure>(
+    /// Returns `error` if it is not retriable, or if the time or the attempts are used up.
+    pub async fn again/*>wait_for_retry*/<E: Failure>(
         &mut self,
         error: E,
-        note: impl FnOnce(E, Duration),
+        on_retry: impl FnOnce(E, Duration),
     ) -> Result<(), E> {
         if error.names_unknown_topic() {
             if self.unknown_topic_tries_left <= 1 {
@@ -54,12 +58,12 @@ impl Backoff {
             }
             self.unknown_topic_tries_left -= 1;
         }
-        let pause = self.pauses.draw();
-        if !error.may_pass() || self.began.elapsed() + pause >= self.time {
+        let delay = self.pauses.draw();
+        if !error.may_pass() || self.began.elapsed() + delay >= self.time {
             return Err(error);
         }
-        note(error, pause);
-        sleep(pause).await;
+        on_retry(error, delay);
+        sleep(delay).await;
         Ok(())
     }
 }
@@ -80,9 +84,9 @@ mod tests {
         }
     }
 
-    /// How often a call is made that always fails.
-    async fn tries(error: &str, time: Duration) -> u32 {
-        let backoff = Backoff::new(Pauses::new(SECOND, SECOND, 7), time);
+    /// Returns how many attempts are made if each fails with `error`.
+    async fn tries/*>count_attempts*/(error: &str, retry_for: Duration) -> u32 {
+        let backoff = Backoff::new(Pauses::new(SECOND, SECOND, 7), retry_for);
         let mut backoff = backoff.unknown_topic_tries(4);
         let mut tries = 1;
         while backoff.again(error, |_, _| tries += 1).await.is_ok() {}

@@ -5,7 +5,8 @@ use std::{fmt, io};
 
 use crate::Mismatch;
 
-/// Security settings that can't be used. The text names the setting or the file, and says what to do.
+/// An error in a client's security settings. The message names the setting or the file, and the
+/// remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SecurityError(String);
 
@@ -29,17 +30,18 @@ impl From<corelog_tls::Error> for SecurityError {
     }
 }
 
-/// Why a connection was not opened, or not logged in. Each client turns it into its own error.
+/// A failure to connect or to log in. Each client converts it to its own error type.
 #[derive(Debug)]
 pub struct ConnectError {
+    /// The operation that failed, such as "connect to HOST:PORT", possibly with the reason.
     pub context: String,
-    /// None if another try may succeed.
+    /// How the security settings conflict with the listener. `None` if a retry may succeed.
     pub mismatch: Option<Mismatch>,
     pub source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
 impl ConnectError {
-    /// The client's security settings don't fit the listener.
+    /// Creates the error for security settings that don't match the listener.
     pub fn mismatched(mismatch: Mismatch, context: String) -> Self {
         Self {
             context,
@@ -48,7 +50,8 @@ impl ConnectError {
         }
     }
 
-    pub fn of_socket(address: &str, error: io::Error) -> Self {
+    /// Wraps a socket error, after which a retry may succeed.
+    pub fn of_socket/*>from_io*/(address: &str, error: io::Error) -> Self {
         Self {
             context: format!("connect to {address}"),
             mismatch: None,
@@ -56,15 +59,17 @@ impl ConnectError {
         }
     }
 
-    /// None unless TLS has refused: see [`Mismatch::of_handshake`].
-    pub fn of_tls(address: &str, error: &io::Error) -> Option<Self> {
+    /// Converts a TLS rejection, and returns `None` for any other error. See
+    /// [`Mismatch::of_handshake`].
+    pub fn of_tls/*>from_tls*/(address: &str, error: &io::Error) -> Option<Self> {
         let mismatch = Mismatch::of_handshake(error)?;
-        let why = format!("connect to {address}: {}", mismatch.cause(error));
-        Some(Self::mismatched(mismatch, why))
+        let message = format!("connect to {address}: {}", mismatch.cause(error));
+        Some(Self::mismatched(mismatch, message))
     }
 
-    pub fn has_no_tls(address: &str) -> Self {
-        let why = format!("connect to {address}: the listener doesn't speak TLS");
-        Self::mismatched(Mismatch::HasNoTls, why)
+    /// Creates the error for a TLS client that has reached a plaintext listener.
+    pub fn has_no_tls/*>listener_without_tls*/(address: &str) -> Self {
+        let message = format!("connect to {address}: the listener doesn't speak TLS");
+        Self::mismatched(Mismatch::HasNoTls, message)
     }
 }

@@ -1,4 +1,4 @@
-//! One login on one connection.
+//! The client's side of one SASL exchange.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,54 +9,62 @@ use tokio::time::Instant;
 
 use crate::{ConnectError, Login, Mismatch};
 
-/// Brokers refuse a login that comes sooner after the last one (KIP-368).
-const RENEWAL_MIN: Duration = Duration::from_millis(1100);
+/// The shortest time between two logins on a connection. Brokers reject an earlier
+/// re-authentication (KIP-368).
+const RENEWAL_MIN/*>REAUTH_INTERVAL_MIN*/: Duration = Duration::from_millis(1100);
 
-/// What is left of a session at its renewal, unless that is under 15 % or over half: the login may wait behind requests.
-const MARGIN_MS: u64 = 10_000;
+/// How long before its session expires a client re-authenticates, because the login may wait behind
+/// requests. The margin is clamped to between 15 % and half of the session.
+const MARGIN_MS/*>REAUTH_MARGIN_MS*/: u64 = 10_000;
+/// The smallest margin, as a percentage of the session's lifetime.
+const REAUTH_MARGIN_PERCENT_MIN: u64 = 15;
 
-/// The steps of a login. The caller sends each [`Exchange::message`] in its protocol, and gives the broker's answer to
-/// [`Exchange::hear`].
-pub struct Exchange {
+/// One SASL login in progress. The caller sends each [`Exchange::message`] in its own protocol, and
+/// passes the broker's response to [`Exchange::hear`].
+pub struct Exchange/*>SaslExchange*/ {
+    /// The prefix of error messages, which names the address and the mechanism.
     context: String,
-    steps: ClientLogin,
-    message: Option<SecretSlice<u8>>,
-    began: Instant,
-    lifetime_ms: u64,
+    /// The state machine of the SASL mechanism.
+    steps/*>mechanism*/: ClientLogin,
+    /// The message to send next. `None` once the login is complete.
+    message/*>next_message*/: Option<SecretSlice<u8>>,
+    began/*>started_at*/: Instant,
+    /// The lifetime that the broker has granted the session. 0 means unlimited.
+    lifetime_ms/*>session_lifetime_ms*/: u64,
 }
 
 impl Exchange {
-    /// Fetches a token if the login needs one.
+    /// Starts a login to `address`, and fetches a token if the mechanism needs one.
     ///
     /// # Errors
-    /// If there is no token to be had.
+    /// If no token can be obtained.
     pub async fn start(login: &Login, address: &str) -> Result<Self, ConnectError> {
         let mut context = format!("log in to {address} by {}", login.mechanism());
-        context.extend(login.doubt().map(|doubt| format!(" ({doubt})")));
+        context.extend(login.doubt().map(|warning| format!(" ({warning})")));
         // Boxed, or the future of every call that may connect would hold an HTTP client.
         let started: Pin<Box<dyn Future<Output = _> + Send + '_>> = Box::pin(login.start());
         let started: Result<_, corelog_auth::Error> = started.await;
-        let (steps, message) = started.map_err(|error| failed(&context, error))?;
+        let (mechanism, message) = started.map_err(|error| failed(&context, error))?;
         Ok(Self {
             context,
-            steps,
+            steps: mechanism,
             message: Some(message),
             began: Instant::now(),
             lifetime_ms: 0,
         })
     }
 
-    /// The message to send next, which is a secret. None once the client is logged in.
-    pub fn message(&self) -> Option<&[u8]> {
+    /// Returns the message to send next, which is secret. `None` once the client is logged in.
+    pub fn message/*>next_message*/(&self) -> Option<&[u8]> {
         self.message.as_ref().map(ExposeSecret::expose_secret)
     }
 
-    /// Takes an answer without an error, and the session's lifetime that came with it.
+    /// Processes a response that has no error code, and the session lifetime that came with it.
     ///
     /// # Errors
-    /// The answer is a refusal, or the broker has not proven that it knows the password.
-    pub fn hear(&mut self, answer: &[u8], lifetime_ms: u64) -> Result<(), ConnectError> {
-        self.message = match self.steps.step(answer) {
+    /// If the response is a rejection, or the broker has not proven that it knows the password.
+    pub fn hear/*>handle_response*/(&mut self, response: &[u8], lifetime_ms: u64) -> Result<(), ConnectError> {
+        self.message = match self.steps.step(response) {
             Ok(ClientStep::Send(next)) => Some(next),
             Ok(ClientStep::Done) => None,
             Err(error) => return Err(failed(&self.context, error)),
@@ -65,31 +73,31 @@ impl Exchange {
         Ok(())
     }
 
-    /// When the next login is due. None if the session never ends.
-    pub fn renewal(&self) -> Option<Instant> {
+    /// Returns when the connection must log in again. `None` if the session never expires.
+    pub fn renewal/*>reauth_at*/(&self) -> Option<Instant> {
         self.began.checked_add(renewal_after(self.lifetime_ms)?)
     }
 
-    /// The start of an error's text.
-    pub fn context(&self) -> String {
+    /// Returns the prefix for error messages: "log in to ADDRESS by MECHANISM".
+    pub fn context/*>error_context*/(&self) -> String {
         self.context.clone()
     }
 
-    /// The error for a listener without logins.
-    pub fn no_sasl(&self) -> ConnectError {
-        let why = format!("{}: the listener has no SASL", self.context);
-        ConnectError::mismatched(Mismatch::HasNoLogin, why)
+    /// Builds the error for a listener without SASL.
+    pub fn no_sasl/*>no_sasl_error*/(&self) -> ConnectError {
+        let message = format!("{}: the listener has no SASL", self.context);
+        ConnectError::mismatched(Mismatch::HasNoLogin, message)
     }
 
-    /// The error for a listener that has only other mechanisms.
-    pub fn only(&self, mechanisms: &str) -> ConnectError {
-        let why = format!("{}: the listener has only {mechanisms}", self.context);
-        ConnectError::mismatched(Mismatch::Mechanism, why)
+    /// Builds the error for a listener that supports only the listed `mechanisms`.
+    pub fn only/*>unsupported_mechanism_error*/(&self, mechanisms: &str) -> ConnectError {
+        let message = format!("{}: the listener has only {mechanisms}", self.context);
+        ConnectError::mismatched(Mismatch::Mechanism, message)
     }
 }
 
-/// The login has failed on this side.
-fn failed(context: &str, error: corelog_auth::Error) -> ConnectError {
+/// Converts a failure on the client's side. Only an unavailable token source is retriable.
+fn failed/*>login_error*/(context: &str, error: corelog_auth::Error) -> ConnectError {
     ConnectError {
         context: context.to_owned(),
         mismatch: (error.kind != ErrorKind::Unavailable).then_some(Mismatch::Credentials),
@@ -97,9 +105,10 @@ fn failed(context: &str, error: corelog_auth::Error) -> ConnectError {
     }
 }
 
-/// How long after a login the next one is due, in a session of so many milliseconds. None for 0, which never ends.
-pub(crate) fn renewal_after(lifetime_ms: u64) -> Option<Duration> {
-    let margin_ms = (lifetime_ms / 100 * 15).max(MARGIN_MS.min(lifetime_ms / 2));
-    let most = Duration::from_millis(lifetime_ms - margin_ms);
-    (lifetime_ms > 0).then_some(most.max(RENEWAL_MIN))
+/// Returns the time from a login to the re-authentication. `None` for a lifetime of 0, which means
+/// unlimited.
+pub(crate) fn renewal_after/*>reauth_delay*/(lifetime_ms: u64) -> Option<Duration> {
+    let margin_ms = (lifetime_ms / 100 * REAUTH_MARGIN_PERCENT_MIN).max(MARGIN_MS.min(lifetime_ms / 2));
+    let delay = Duration::from_millis(lifetime_ms - margin_ms);
+    (lifetime_ms > 0).then_some(delay.max(RENEWAL_MIN))
 }

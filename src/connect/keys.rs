@@ -1,11 +1,12 @@
-//! The keys of a `client.properties`: which are read, and which client spells them so.
+//! The supported keys of `client.properties`, grouped by the client whose spelling they are.
 
 use corelog_base::nearest;
 
-pub(crate) const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
+/// The key that selects whether the OAuth client's id and secret are URL-encoded.
+pub(crate) const URLENCODE/*>URLENCODE_KEY*/: &str = "sasl.oauthbearer.header.urlencode";
 
-/// Only librdkafka's files have these, or they are corelog's own.
-pub(crate) const OF_LIBRDKAFKA: &[&str] = &[
+/// The keys that Java's client doesn't have: librdkafka's, and corelog's own.
+pub(crate) const OF_LIBRDKAFKA/*>LIBRDKAFKA_KEYS*/: &[&str] = &[
     "enable.ssl.certificate.verification",
     "https.ca.location",
     "metadata.broker.list",
@@ -26,8 +27,8 @@ pub(crate) const OF_LIBRDKAFKA: &[&str] = &[
     "ssl.key.pem",
 ];
 
-/// The files of both clients have these.
-pub(crate) const OF_BOTH: &[&str] = &[
+/// The keys that Java's client and librdkafka share.
+pub(crate) const OF_BOTH/*>COMMON_KEYS*/: &[&str] = &[
     "bootstrap.servers",
     "client.id",
     "sasl.mechanism",
@@ -42,8 +43,8 @@ pub(crate) const OF_BOTH: &[&str] = &[
     "ssl.keystore.password",
 ];
 
-/// Only Java's files have these.
-const OF_JAVA: &[&str] = &[
+/// The keys that only Java's client has.
+const OF_JAVA/*>JAVA_KEYS*/: &[&str] = &[
     "sasl.jaas.config",
     URLENCODE,
     "ssl.enabled.protocols",
@@ -56,8 +57,9 @@ const OF_JAVA: &[&str] = &[
     "ssl.truststore.type",
 ];
 
-/// Real keys that change nothing here, by how they begin. They are not taken for misspellings.
-const WITHOUT_EFFECT: &[&str] = &[
+/// The prefixes of valid Kafka keys that have no effect here. They are not reported as
+/// misspellings.
+const WITHOUT_EFFECT/*>IGNORED_KEY_PREFIXES*/: &[&str] = &[
     "sasl.client.callback.",
     "sasl.kerberos.",
     "sasl.login.",
@@ -81,31 +83,34 @@ const WITHOUT_EFFECT: &[&str] = &[
     "ssl.trustmanager.",
 ];
 
-fn all() -> impl Iterator<Item = &'static str> {
+/// Iterates over all keys that have an effect.
+fn all/*>supported_keys*/() -> impl Iterator<Item = &'static str> {
     [OF_LIBRDKAFKA, OF_BOTH, OF_JAVA]
         .into_iter()
         .flatten()
         .copied()
 }
 
-pub(crate) fn is_read(key: &str) -> bool {
-    all().any(|known| known == key)
+/// Returns whether `key` has an effect.
+pub(crate) fn is_read/*>is_supported*/(key: &str) -> bool {
+    all().any(|supported| supported == key)
 }
 
-/// The key that was probably meant by one that isn't read.
-pub(crate) fn meant(key: &str) -> Option<&'static str> {
-    let is_real = WITHOUT_EFFECT.iter().any(|start| key.starts_with(start));
-    nearest(key, all()).filter(|_| !is_real)
+/// Returns the supported key of which `key` is probably a misspelling.
+pub(crate) fn meant/*>suggest_key*/(key: &str) -> Option<&'static str> {
+    let is_ignored = WITHOUT_EFFECT.iter().any(|prefix| key.starts_with(prefix));
+    nearest(key, all()).filter(|_| !is_ignored)
 }
 
-/// Whether a key is about TLS or logins. A file's other keys, such as `acks`, are meant for other programs.
-pub(crate) fn is_about_security(key: &str) -> bool {
+/// Returns whether a key concerns TLS or logins. A file's other keys, such as `acks`, are meant for
+/// other programs.
+pub(crate) fn is_about_security/*>is_security_key*/(key: &str) -> bool {
     ["sasl.", "ssl.", "security."]
         .iter()
-        .any(|start| key.starts_with(start))
+        .any(|prefix| key.starts_with(prefix))
 }
 
-/// Whether the value names a file.
-pub(crate) fn is_path(key: &str) -> bool {
+/// Returns whether the value of `key` names a file.
+pub(crate) fn is_path/*>is_path_key*/(key: &str) -> bool {
     key.ends_with(".location") || key.ends_with(".file")
 }

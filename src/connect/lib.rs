@@ -1,18 +1,19 @@
-//! How a client connects: TLS, logins, the `client.properties` that describes both, pools and back-off.
+//! Connection setup for clients: TLS, SASL logins, `client.properties`, pools and back-off.
 //!
-//! The Kafka client, the native client and the benchmark share it. It runs on the caller's thread, and owns the keys, the
-//! credentials and the current token. It knows neither protocol, so each client carries the messages of a login itself.
-//! It never puts a secret into an error.
+//! The Kafka client, the native client and the benchmark share this crate. It runs on the caller's
+//! thread, and owns the keys, the credentials and the current token. It implements neither
+//! protocol, so each client transports the messages of a login itself. It never puts a secret into
+//! an error.
 
 mod backoff;
 mod error;
-mod exchange;
+mod exchange/*>sasl_exchange*/;
 mod keys;
 mod login;
 mod mismatch;
 mod pool;
 mod properties;
-mod providers;
+mod providers/*>config_providers*/;
 mod security;
 mod tls;
 mod tokens;

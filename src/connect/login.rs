@@ -1,4 +1,4 @@
-//! Who a client says that it is.
+//! The SASL credentials of a client, as read from its properties.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,56 +12,63 @@ use crate::properties::secret_of;
 use crate::tokens::Tokens;
 use crate::{Properties, SecurityError};
 
-/// The credentials of a client, or where it gets them.
+/// The SASL credentials of a client, or the source of its OAuth tokens.
 #[derive(Debug)]
 pub struct Login(Source);
 
+/// The origin of the credentials for each login.
 #[derive(Debug)]
-enum Source {
+enum Source/*>CredentialSource*/ {
+    /// A user and password for PLAIN or SCRAM.
     Password(Credentials),
-    /// A JAAS line with more than ASCII. Only the broker can tell which reading is meant.
-    Ambiguous {
-        written: Credentials,
-        of_java: Credentials,
-        is_of_java: AtomicBool,
+    /// A JAAS line with non-ASCII characters, which Java would read as Latin-1. Only a login shows
+    /// which decoding the broker expects.
+    Ambiguous/*>AmbiguousEncoding*/ {
+        written/*>as_written*/: Credentials,
+        /// The credentials as Java reads them from a UTF-8 file.
+        of_java/*>as_latin1*/: Credentials,
+        /// Whether a broker has accepted the Latin-1 form, which is used from then on.
+        is_of_java/*>uses_latin1*/: AtomicBool,
     },
+    /// Tokens for OAUTHBEARER.
     Tokens(Box<Tokens>),
 }
 
 impl Login {
-    pub(crate) fn of(properties: &Properties) -> Result<Self, SecurityError> {
+    /// Reads the mechanism and the credentials from the `sasl.*` keys and the JAAS line.
+    pub(crate) fn of/*>from_properties*/(properties: &Properties) -> Result<Self, SecurityError> {
         let jaas = properties
             .get("sasl.jaas.config")
             .map(Jaas::parse)
             .transpose();
-        let jaas = jaas.map_err(|why| SecurityError::new(format!("sasl.jaas.config: {why}")))?;
-        let given = Given {
+        let jaas = jaas.map_err(|error| SecurityError::new(format!("sasl.jaas.config: {error}")))?;
+        let config = Given {
             properties,
             jaas: jaas.as_ref(),
         };
-        let hash = match given.mechanism()? {
+        let hash = match config.mechanism()? {
             Mechanism::OAuthBearer => {
-                return Ok(Self(Source::Tokens(Box::new(Tokens::of(given)?))));
+                return Ok(Self(Source::Tokens(Box::new(Tokens::of(config)?))));
             }
             Mechanism::Scram(hash) => Some(hash),
             Mechanism::Plain => None,
         };
         let password = match properties.get("sasl.password.file") {
             Some(path) => Some(secret_of(Path::new(path))?),
-            None => given
+            None => config
                 .first(&["sasl.password"], &["password"])
                 .map(Into::into),
         };
-        let user = given.first(&["sasl.username"], &["username"]);
+        let user = config.first(&["sasl.username"], &["username"]);
         let (Some(user), Some(password)) = (user.map(str::to_owned), password) else {
             return Err(SecurityError::new(
                 "a login needs a user and a password: set sasl.username and either sasl.password or \
                  sasl.password.file, or set sasl.jaas.config",
             ));
         };
-        let read = |reading: fn(&str) -> String| {
-            let user = reading(&user);
-            let password = reading(password.expose_secret()).into();
+        let build = |decode: fn(&str) -> String| {
+            let user = decode(&user);
+            let password = decode(password.expose_secret()).into();
             match hash {
                 Some(hash) => Credentials::Scram {
                     hash,
@@ -71,131 +78,134 @@ impl Login {
                 None => Credentials::Plain { user, password },
             }
         };
-        let is_of_jaas = properties
+        let is_from_jaas = properties
             .first(&["sasl.username", "sasl.password", "sasl.password.file"])
             .is_none();
         let is_ascii = user.is_ascii() && password.expose_secret().is_ascii();
-        Ok(Self(if is_of_jaas && !is_ascii {
+        Ok(Self(if is_from_jaas && !is_ascii {
             Source::Ambiguous {
-                written: read(str::to_owned),
-                of_java: read(read_as_latin1),
+                written: build(str::to_owned),
+                of_java: build(read_as_latin1),
                 is_of_java: AtomicBool::new(false),
             }
         } else {
-            Source::Password(read(str::to_owned))
+            Source::Password(build(str::to_owned))
         }))
     }
 
-    /// The login as Java reads it, if that is another one and not yet in use.
-    pub(crate) fn of_java(&self) -> Option<Self> {
+    /// Returns the login as Java would decode it, if that differs and is not in use yet.
+    pub(crate) fn of_java/*>latin1_fallback*/(&self) -> Option<Self> {
         match &self.0 {
             Source::Ambiguous {
-                of_java,
-                is_of_java,
+                of_java: as_latin1,
+                is_of_java: uses_latin1,
                 ..
-            } if !is_of_java.load(Ordering::Relaxed) => {
-                Some(Self(Source::Password(of_java.clone())))
+            } if !uses_latin1.load(Ordering::Relaxed) => {
+                Some(Self(Source::Password(as_latin1.clone())))
             }
             _ => None,
         }
     }
 
-    /// A broker has accepted [`Login::of_java`].
-    pub(crate) fn keep_java(&self) {
-        if let Source::Ambiguous { is_of_java, .. } = &self.0 {
-            is_of_java.store(true, Ordering::Relaxed);
+    /// Uses [`Login::of_java`] for all further logins, after a broker has accepted it.
+    pub(crate) fn keep_java/*>switch_to_latin1*/(&self) {
+        if let Source::Ambiguous { is_of_java: uses_latin1, .. } = &self.0 {
+            uses_latin1.store(true, Ordering::Relaxed);
         }
     }
 
-    /// A likely cause, if a broker refuses this login.
-    pub(crate) fn doubt(&self) -> Option<String> {
-        let (Source::Password(written) | Source::Ambiguous { written, .. }) = &self.0 else {
+    /// Describes stray characters in the user or password, as the likely cause of a rejected login.
+    pub(crate) fn doubt/*>credentials_warning*/(&self) -> Option<String> {
+        let (Source::Password(as_written) | Source::Ambiguous { written: as_written, .. }) = &self.0 else {
             return None;
         };
         let (Credentials::Plain { user, password } | Credentials::Scram { user, password, .. }) =
-            written
+            as_written
         else {
             return None;
         };
-        let both = [
+        let fields = [
             ("user's name", user.as_str()),
             ("password", password.expose_secret()),
         ];
-        both.iter()
-            .find_map(|(what, text)| Some(format!("the {what} {}", stray_characters(text)?)))
+        fields.iter()
+            .find_map(|(label, text)| Some(format!("the {label} {}", stray_characters(text)?)))
     }
 
-    /// The user's name as it is written. None for a token, which only the broker reads.
+    /// Returns the user name as written. `None` for a token, which only the broker parses.
     pub fn user(&self) -> Option<&str> {
-        let (Source::Password(written) | Source::Ambiguous { written, .. }) = &self.0 else {
+        let (Source::Password(as_written) | Source::Ambiguous { written: as_written, .. }) = &self.0 else {
             return None;
         };
-        match written {
+        match as_written {
             Credentials::Plain { user, .. } | Credentials::Scram { user, .. } => Some(user),
             Credentials::Bearer { .. } => None,
         }
     }
 
-    /// The mechanism's name, as a broker is told it.
+    /// Returns the name of the SASL mechanism, such as `SCRAM-SHA-512`.
     pub fn mechanism(&self) -> &'static str {
         match &self.0 {
-            Source::Password(written) | Source::Ambiguous { written, .. } => {
-                written.mechanism().name()
+            Source::Password(as_written) | Source::Ambiguous { written: as_written, .. } => {
+                as_written.mechanism().name()
             }
             Source::Tokens(_) => Mechanism::OAuthBearer.name(),
         }
     }
 
-    /// Whether each login reads its token from a file.
+    /// Returns whether each login reads its token from a file.
     pub fn reads_file(&self) -> bool {
         matches!(&self.0, Source::Tokens(tokens) if tokens.reads_file())
     }
 
-    /// Starts one login, and gives its first message. It fetches a token if the last one is too old.
+    /// Starts one login, and returns its state machine and first message. Fetches a new token if
+    /// the last one is too old.
     ///
     /// # Errors
-    /// If there is no token to be had.
+    /// If no token can be obtained.
     pub async fn start(&self) -> Result<(ClientLogin, Message), corelog_auth::Error> {
         Ok(match &self.0 {
             Source::Ambiguous {
-                of_java,
-                is_of_java,
+                of_java: as_latin1,
+                is_of_java: uses_latin1,
                 ..
-            } if is_of_java.load(Ordering::Relaxed) => ClientLogin::start(of_java),
-            Source::Password(written) | Source::Ambiguous { written, .. } => {
-                ClientLogin::start(written)
+            } if uses_latin1.load(Ordering::Relaxed) => ClientLogin::start(as_latin1),
+            Source::Password(as_written) | Source::Ambiguous { written: as_written, .. } => {
+                ClientLogin::start(as_written)
             }
             Source::Tokens(tokens) => ClientLogin::start(&tokens.credentials().await?),
         })
     }
 }
 
-/// What a client sends in one step of a login.
-type Message = corelog_auth::SecretSlice<u8>;
+/// The secret bytes that a client sends in one step of a login.
+type Message/*>SaslMessage*/ = corelog_auth::SecretSlice<u8>;
 
-/// Settings, and the options of their JAAS line.
+/// A client's properties, together with their parsed `sasl.jaas.config`.
 #[derive(Clone, Copy)]
-pub(crate) struct Given<'a> {
+pub(crate) struct Given/*>SaslProperties*/<'a> {
     pub properties: &'a Properties,
     pub jaas: Option<&'a Jaas>,
 }
 
 impl<'a> Given<'a> {
-    /// A key goes before an option, so that `-X sasl.username=NAME` overrides a file for Java.
-    pub(crate) fn first(self, keys: &[&str], options: &[&str]) -> Option<&'a str> {
+    /// Returns the first of `keys` that is set, or else the first of the JAAS `options`. Keys take
+    /// precedence, so that `-X sasl.username=NAME` overrides a file written for Java.
+    pub(crate) fn first/*>lookup*/(self, keys: &[&str], options: &[&str]) -> Option<&'a str> {
         let option = || options.iter().find_map(|name| self.jaas?.get(name));
         let key = self.properties.first(keys);
         key.or_else(|| option().map(ExposeSecret::expose_secret))
     }
 
-    /// Kafka's default is GSSAPI, which is not supported. So without a name the credentials decide.
+    /// Returns the configured mechanism, or else infers it from the credentials. Kafka's default,
+    /// GSSAPI, is not supported.
     fn mechanism(self) -> Result<Mechanism, SecurityError> {
         if let Some(name) = self
             .properties
             .first(&["sasl.mechanism", "sasl.mechanisms"])
         {
-            let named = name.parse();
-            return named.map_err(|why| SecurityError::new(format!("sasl.mechanism: {why}")));
+            let parsed = name.parse();
+            return parsed.map_err(|error| SecurityError::new(format!("sasl.mechanism: {error}")));
         }
         let mut keys = self.properties.iter();
         let has_token = keys.any(|(key, _)| key.starts_with("sasl.oauthbearer."));

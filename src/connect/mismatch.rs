@@ -1,10 +1,10 @@
-//! The ways in which a client's security settings don't fit a listener.
+//! The ways in which a client's security settings can conflict with a listener.
 
 use std::io;
 
 use corelog_tls::rustls::{self, AlertDescription, CertificateError};
 
-/// Why a listener and a client don't get together. Trying again doesn't help.
+/// A conflict between a client's security settings and a listener. Retrying doesn't help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Mismatch {
@@ -16,11 +16,11 @@ pub enum Mismatch {
     UnknownAuthority,
     /// The listener's certificate is for other hosts.
     HostName,
-    /// The listener wants a certificate from the client, or refuses the one that it got.
+    /// The listener requires a client certificate, or rejects the one that it received.
     ClientCertificate,
-    /// Any other refusal in the TLS handshake, such as an expired certificate of the listener.
+    /// Any other failure of the TLS handshake, such as an expired certificate of the listener.
     Handshake,
-    /// The listener wants a login, and the client has no credentials.
+    /// The listener requires a login, and the client has no credentials.
     NeedsLogin,
     /// The client has credentials, and the listener has no SASL.
     HasNoLogin,
@@ -31,10 +31,10 @@ pub enum Mismatch {
 }
 
 impl Mismatch {
-    /// What TLS has refused, if `error` comes from a handshake or from the first read after it. In TLS 1.3 only that
-    /// read tells a client that its certificate was refused.
+    /// Classifies an error from a TLS handshake or from the first read after it. In TLS 1.3, a
+    /// client learns only at that read that its certificate was rejected.
     ///
-    /// None if the connection broke, or if the peer's bytes were not TLS.
+    /// Returns `None` if the connection broke, or if the peer's bytes were not TLS.
     pub fn of_handshake(error: &io::Error) -> Option<Self> {
         use AlertDescription as Alert;
         use CertificateError as Certificate;
@@ -60,7 +60,7 @@ impl Mismatch {
         })
     }
 
-    /// The refusal of [`Mismatch::of_handshake`] in words.
+    /// Describes the TLS `error` that [`Mismatch::of_handshake`] has classified as `self`.
     pub fn cause(self, error: &io::Error) -> String {
         match self {
             Self::UnknownAuthority => {
@@ -74,7 +74,7 @@ impl Mismatch {
         }
     }
 
-    /// What to do, in the words of `client.properties`.
+    /// Returns advice on how to fix the conflict, in terms of `client.properties`.
     pub fn remedy(self) -> &'static str {
         match self {
             Self::NeedsTls => {

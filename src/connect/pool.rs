@@ -1,4 +1,4 @@
-//! Connections that callers share, each made when it is first needed.
+//! Shared connections, each opened when it is first needed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,18 +6,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-/// One [`Slot`] per key.
+/// A pool of shared connections, with one [`Slot`] per key.
 #[derive(Debug)]
-pub struct Pool<K, C, E>(Mutex<BTreeMap<K, Slot<C, E>>>);
+pub struct Pool/*>SharedConnectionPool*/<K, C, E>(Mutex<BTreeMap<K, Slot<C, E>>>);
 
-/// The place of one connection `C`, which may fail to open with `E`. Clones share it.
+/// Holds one lazily opened connection `C`, whose opening may fail with `E`. Clones share the
+/// connection.
 #[derive(Clone, Debug)]
-pub struct Slot<C, E>(Arc<AsyncMutex<State<C, E>>>);
+pub struct Slot/*>SharedConnection*/<C, E>(Arc<AsyncMutex<State<C, E>>>);
 
+/// The result of the last attempt to open a shared connection.
 #[derive(Debug)]
-enum State<C, E> {
+enum State/*>OpenState*/<C, E> {
+    /// There was no attempt, or the last one has not finished.
     Empty,
     Open(C),
+    /// The attempt has failed at this time.
     Failed(Instant, E),
 }
 
@@ -28,6 +32,7 @@ impl<K, C, E> Default for Pool<K, C, E> {
 }
 
 impl<K: Ord, C: Clone, E: Clone> Pool<K, C, E> {
+    /// Returns the entry for `key`, and creates an unopened one if there is none.
     pub fn slot(&self, key: K) -> Slot<C, E> {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slots.entry(key).or_default().clone()
@@ -41,22 +46,23 @@ impl<C, E> Default for Slot<C, E> {
 }
 
 impl<C: Clone, E: Clone> Slot<C, E> {
-    /// The connection if it is usable, or else a new one. Callers that come meanwhile share the outcome of `open`.
-    /// If this call is cancelled, the next caller tries.
+    /// Returns the connection if it is usable, or else opens a new one. Callers that arrive
+    /// meanwhile share the outcome of `open`. If this call is cancelled, the next caller tries.
     ///
     /// # Errors
-    /// Those of `open`.
-    pub async fn get<F: Future<Output = Result<C, E>>>(
+    /// If `open` fails.
+    pub async fn get/*>get_or_open*/<F: Future<Output = Result<C, E>>>(
         &self,
         is_usable: impl Fn(&C) -> bool,
         open: impl FnOnce() -> F,
     ) -> Result<C, E> {
-        let asked = Instant::now();
+        let called_at = Instant::now();
         let mut state = self.0.lock().await;
         match &*state {
             State::Open(connection) if is_usable(connection) => return Ok(connection.clone()),
-            // Against a broker that hangs, each of many callers would wait for its own try behind all others.
-            State::Failed(at, error) if *at >= asked => return Err(error.clone()),
+            // Share a failure that happened during the wait for the lock. Otherwise, if a broker
+            // hangs, the callers would time out one after the other.
+            State::Failed(failed_at, error) if *failed_at >= called_at => return Err(error.clone()),
             _ => {}
         }
         *state = State::Empty;
@@ -79,7 +85,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Opening takes a second. Connection 0 is not usable.
+    /// Gets a connection whose opening takes a second. Connection 0 is not usable.
     async fn get(slot: Slot<u8, u8>, outcome: Result<u8, u8>) -> Result<u8, u8> {
         let open = || async move {
             sleep(SECOND).await;

@@ -10,10 +10,11 @@ use corelog_base::SavedText;
 
 use crate::{SecurityError, keys, providers};
 
-/// No file of settings, password or token is larger. A device such as `/dev/zero` is not read for ever.
+/// The size limit of a settings, password or token file. It ends the read of a device such as
+/// `/dev/zero`.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The settings of a client, in Java's or librdkafka's spelling. Values never print.
+/// The settings of a client, in Java's or librdkafka's spelling. `Debug` doesn't show the values.
 #[derive(Clone, Default, Debug)]
 pub struct Properties(BTreeMap<String, SecretString>);
 
@@ -22,34 +23,34 @@ impl Properties {
         Self::default()
     }
 
-    /// Reads a file in UTF-8, UTF-16 or Latin-1. A relative path in it is looked up beside the file first, and then in
-    /// the working directory.
+    /// Reads a file in UTF-8, UTF-16 or Latin-1. A relative path in it is looked up beside the file
+    /// first, and then in the working directory.
     ///
     /// # Errors
     /// If it can't be read, or has a misspelt security key.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
         let parsed = Self::parse(&text_of(path)?);
-        let mut all =
+        let mut settings =
             parsed.map_err(|error| SecurityError::new(format!("{}: {error}", path.display())))?;
-        for (_, value) in all.0.iter_mut().filter(|(key, _)| keys::is_path(key)) {
-            let beside = path.with_file_name(value.expose_secret());
-            if beside.is_file() {
-                *value = beside.to_string_lossy().into_owned().into();
+        for (_, value) in settings.0.iter_mut().filter(|(key, _)| keys::is_path(key)) {
+            let sibling = path.with_file_name(value.expose_secret());
+            if sibling.is_file() {
+                *value = sibling.to_string_lossy().into_owned().into();
             }
         }
-        Ok(all)
+        Ok(settings)
     }
 
-    /// Reads the text of a file. Keys for other programs, such as `acks`, are passed over.
+    /// Parses the text of a file. Keys for other programs, such as `acks`, are ignored.
     ///
     /// # Errors
-    /// A misspelt security key, or a placeholder that has no value.
+    /// If a security key is misspelt, or a placeholder has no value.
     pub fn parse(text: &str) -> Result<Self, SecurityError> {
         let entries = properties(text);
         let is_librdkafka = |entry: &Property| keys::OF_LIBRDKAFKA.contains(&entry.name.as_str());
         let is_for_kcat = entries.iter().any(is_librdkafka);
-        let mut all = Self::new();
+        let mut settings = Self::new();
         let mut lines = (1..).zip(text.lines());
         for entry in &entries {
             let key = entry.name.as_str();
@@ -57,7 +58,7 @@ impl Properties {
                 check_unread(entry)?;
                 continue;
             }
-            // kcat knows no escapes and no quotes, so a password keeps its backslashes.
+            // kcat has no escapes and no quotes, so a password keeps its backslashes.
             let is_literal = is_librdkafka(entry) || is_for_kcat && keys::OF_BOTH.contains(&key);
             let line = lines.find(|(number, _)| *number == entry.line);
             let literal = line.and_then(|(_, line)| line.split_once('='));
@@ -67,12 +68,13 @@ impl Properties {
                 }
                 _ => &entry.value,
             };
-            all.set(key, providers::resolve(value, &entries)?);
+            settings.set(key, providers::resolve(value, &entries)?);
         }
-        Ok(all)
+        Ok(settings)
     }
 
-    /// Sets a key, in place of the value that it had.
+    /// Sets a key, and removes its alternative: `sasl.password` replaces `sasl.password.file`, for
+    /// example.
     pub fn set(&mut self, key: &str, value: impl Into<String>) -> &mut Self {
         let replaced = match key {
             "sasl.mechanism" => "sasl.mechanisms",
@@ -88,35 +90,39 @@ impl Properties {
         self
     }
 
-    /// The value of `bootstrap.servers`, with its commas.
+    /// Returns the comma-separated value of `bootstrap.servers`.
     pub fn bootstrap(&self) -> Option<&str> {
         self.first(&["bootstrap.servers", "metadata.broker.list"])
     }
 
+    /// Returns the value of `client.id`.
     pub fn client_id(&self) -> Option<&str> {
         self.get("client.id")
     }
 
-    /// The value of `security.protocol`.
+    /// Returns the value of `security.protocol`.
     pub fn protocol(&self) -> Option<&str> {
         self.get("security.protocol")
     }
 
-    /// None also if the value is empty: templates leave the keys that they don't need so.
+    /// Returns the value of `key`. An empty value counts as unset, because templates leave unused
+    /// keys empty.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.written(key).filter(|value| !value.is_empty())
     }
 
-    /// The value, even if it is empty.
-    pub(crate) fn written(&self, key: &str) -> Option<&str> {
+    /// Returns the value of `key`, even if it is empty.
+    pub(crate) fn written/*>get_raw*/(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(ExposeSecret::expose_secret)
     }
 
-    pub(crate) fn first(&self, keys: &[&str]) -> Option<&str> {
+    /// Returns the value of the first of `keys` that is set.
+    pub(crate) fn first/*>get_any*/(&self, keys: &[&str]) -> Option<&str> {
         keys.iter().find_map(|key| self.get(key))
     }
 
-    /// The keys that have a value, except for one that templates have whatever the login is.
+    /// Iterates over the non-empty settings. It skips [`keys::URLENCODE`], which templates set
+    /// whatever the login is.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0
             .keys()
@@ -124,13 +130,13 @@ impl Properties {
             .filter_map(|key| Some((key.as_str(), self.get(key)?)))
     }
 
-    /// Refuses a key that a program or a person has set, and that nothing reads.
+    /// Fails if [`Properties::set`] has added an unsupported key.
     pub(crate) fn check_keys(&self) -> Result<(), SecurityError> {
         let Some(key) = self.0.keys().find(|key| !keys::is_read(key)) else {
             return Ok(());
         };
         Err(SecurityError::new(match keys::meant(key) {
-            Some(meant) => format!("there is no client setting '{key}': did you mean {meant}?"),
+            Some(suggestion) => format!("there is no client setting '{key}': did you mean {suggestion}?"),
             None => format!(
                 "'{key}' has no effect: only bootstrap.servers, client.id, security.protocol, ssl.* and sasl.* are read"
             ),
@@ -138,31 +144,33 @@ impl Properties {
     }
 }
 
-fn is_secret(key: &str) -> bool {
+/// Returns whether the value of `key` is a user name, a password or a secret.
+fn is_secret/*>is_credential_key*/(key: &str) -> bool {
     [".password", ".secret", ".username"]
         .iter()
-        .any(|end| key.ends_with(end))
+        .any(|suffix| key.ends_with(suffix))
 }
 
-/// Passing over such a key would leave the connection less safe than the file says.
-fn check_unread(entry: &Property) -> Result<(), SecurityError> {
+/// Fails for a misspelt security key or a revocation list. Ignoring those would make the connection
+/// less secure than the file specifies.
+fn check_unread/*>check_unsupported_key*/(entry: &Property) -> Result<(), SecurityError> {
     let line = entry.line;
     let key = &entry.name;
     if key == "ssl.crl.location" && !entry.value.is_empty() {
-        let why = format!("line {line}: revocation lists are not supported: remove {key}");
-        return Err(SecurityError::new(why));
+        let message = format!("line {line}: revocation lists are not supported: remove {key}");
+        return Err(SecurityError::new(message));
     }
     match keys::meant(key).filter(|_| keys::is_about_security(key)) {
-        Some(meant) => Err(SecurityError::new(format!(
-            "line {line}: there is no client setting '{key}': did you mean {meant}?"
+        Some(suggestion) => Err(SecurityError::new(format!(
+            "line {line}: there is no client setting '{key}': did you mean {suggestion}?"
         ))),
         None => Ok(()),
     }
 }
 
-/// A small file as text, however it was saved.
-pub(crate) fn text_of(path: &Path) -> Result<String, SecurityError> {
-    let failed = |why: String| SecurityError::new(format!("{} {why}", path.display()));
+/// Reads a file of less than 1 MiB as UTF-8, UTF-16 or Latin-1.
+pub(crate) fn text_of/*>read_text*/(path: &Path) -> Result<String, SecurityError> {
+    let failed = |message: String| SecurityError::new(format!("{} {message}", path.display()));
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.map_err(|error| failed(format!("can't be read: {error}")))?;
@@ -173,8 +181,8 @@ pub(crate) fn text_of(path: &Path) -> Result<String, SecurityError> {
     Ok(saved.text)
 }
 
-/// The first line of a file, without its line end.
-pub(crate) fn secret_of(path: &Path) -> Result<SecretString, SecurityError> {
+/// Reads the first line of a file, without its line ending. Fails if that line is empty.
+pub(crate) fn secret_of/*>read_secret*/(path: &Path) -> Result<SecretString, SecurityError> {
     match text_of(path)?.lines().next() {
         None | Some("") => Err(SecurityError::new(format!(
             "the first line of {} is empty",

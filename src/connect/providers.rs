@@ -1,4 +1,5 @@
-//! Placeholders of Kafka's config providers (KIP-297), which keep secrets out of a file of settings.
+//! Resolves the placeholders of Kafka's config providers (KIP-297), which keep secrets out of a
+//! settings file.
 
 use std::path::Path;
 
@@ -7,22 +8,23 @@ use corelog_auth::{Property, properties};
 use crate::SecurityError;
 use crate::properties::text_of;
 
-/// Replaces each `${NAME:…}` whose NAME the file declares in `config.providers.NAME.class`. Other text stays as it is.
-pub(crate) fn resolve(value: &str, file: &[Property]) -> Result<String, SecurityError> {
+/// Replaces each `${NAME:…}` whose NAME the file declares in `config.providers.NAME.class`. Other
+/// text is unchanged.
+pub(crate) fn resolve/*>resolve_placeholders*/(value: &str, file: &[Property]) -> Result<String, SecurityError> {
     let mut resolved = String::new();
     let mut rest = value;
     while let Some((before, after)) = rest.split_once("${")
         && let Some((placeholder, after)) = after.split_once('}')
     {
-        let declared = placeholder.split_once(':').and_then(|(name, place)| {
+        let declared = placeholder.split_once(':').and_then(|(name, reference)| {
             Some((
                 last(file, &format!("config.providers.{name}.class"))?,
-                place,
+                reference,
             ))
         });
         resolved += before;
         resolved += &match declared {
-            Some((class, place)) => look_up(class, place)?,
+            Some((class, reference)) => look_up(class, reference)?,
             None => format!("${{{placeholder}}}"),
         };
         rest = after;
@@ -30,20 +32,24 @@ pub(crate) fn resolve(value: &str, file: &[Property]) -> Result<String, Security
     Ok(resolved + rest)
 }
 
-fn last<'a>(file: &'a [Property], key: &str) -> Option<&'a str> {
+/// Returns the value of the last entry for `key`, which overrides earlier ones.
+fn last/*>last_value*/<'a>(file: &'a [Property], key: &str) -> Option<&'a str> {
     let entry = file.iter().rfind(|entry| entry.name == key)?;
     Some(&entry.value)
 }
 
-fn look_up(class: &str, place: &str) -> Result<String, SecurityError> {
-    // Kafka ends the path at the first colon. A path that has one is understood too.
-    let first = place
+/// Reads a value as the config provider `class` does. `reference` is a variable's name, or
+/// `PATH:KEY`.
+fn look_up/*>resolve_reference*/(class: &str, reference: &str) -> Result<String, SecurityError> {
+    // Kafka ends the path at the first colon. If no such path exists, split at the last colon, so
+    // that a path may contain one.
+    let at_first_colon = reference
         .split_once(':')
         .filter(|(path, _)| Path::new(path).exists());
-    match (class.rsplit('.').next(), first.or(place.rsplit_once(':'))) {
+    match (class.rsplit('.').next(), at_first_colon.or(reference.rsplit_once(':'))) {
         (Some("EnvVarConfigProvider"), _) => {
-            std::env::var(place.trim_start_matches(':')).map_err(|_| {
-                SecurityError::new(format!("the environment variable {place} is not set"))
+            std::env::var(reference.trim_start_matches(':')).map_err(|_| {
+                SecurityError::new(format!("the environment variable {reference} is not set"))
             })
         }
         (Some("FileConfigProvider"), Some((path, key))) => {
@@ -56,7 +62,7 @@ fn look_up(class: &str, place: &str) -> Result<String, SecurityError> {
             Ok(text.trim_end_matches('\n').to_owned())
         }
         _ => Err(SecurityError::new(format!(
-            "'{place}' can't be looked up with {class}: use EnvVarConfigProvider with a NAME, or FileConfigProvider or \
+            "'{reference}' can't be looked up with {class}: use EnvVarConfigProvider with a NAME, or FileConfigProvider or \
              DirectoryConfigProvider with PATH:KEY"
         ))),
     }

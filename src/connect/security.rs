@@ -1,4 +1,4 @@
-//! All that secures a client's connections.
+//! The TLS and SASL configuration of a client.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use corelog_tls::Protocol;
 
 use crate::{Login, Mismatch, Properties, SecurityError, Tls};
 
-/// Whether a client speaks TLS, and how it logs in. Clones share keys and tokens. The default has neither.
+/// The TLS and SASL configuration of a client. The default has neither. Clones share keys and
+/// tokens.
 #[derive(Clone, Default, Debug)]
 pub struct Security {
     tls: Option<Arc<Tls>>,
@@ -15,7 +16,7 @@ pub struct Security {
 }
 
 impl Security {
-    /// No TLS and no login.
+    /// Returns a configuration without TLS and without a login.
     pub fn plaintext() -> Self {
         Self::default()
     }
@@ -28,20 +29,20 @@ impl Security {
         Self::from_properties(&Properties::read(path)?)
     }
 
-    /// Reads the key stores that the settings name. Without `security.protocol`, any `sasl.*` key means `SASL_SSL`,
-    /// and any `ssl.*` key means `SSL`.
+    /// Builds the configuration, and reads the key stores that the settings name. Without
+    /// `security.protocol`, any `sasl.*` key means `SASL_SSL`, and any `ssl.*` key means `SSL`.
     ///
     /// # Errors
-    /// A key that nothing reads, a value or a file that can't be used, or missing credentials.
+    /// If a key is unsupported, a value or a file can't be used, or credentials are missing.
     pub fn from_properties(properties: &Properties) -> Result<Self, SecurityError> {
         properties.check_keys()?;
-        let has = |start| properties.iter().any(|(key, _)| key.starts_with(start));
+        let has_prefix = |prefix| properties.iter().any(|(key, _)| key.starts_with(prefix));
         let protocol = match properties.protocol() {
             Some(name) => name
                 .parse()
-                .map_err(|why| SecurityError::new(format!("security.protocol: {why}")))?,
-            None if has("sasl.") => Protocol::SaslSsl,
-            None if has("ssl.") => Protocol::Ssl,
+                .map_err(|error| SecurityError::new(format!("security.protocol: {error}")))?,
+            None if has_prefix("sasl.") => Protocol::SaslSsl,
+            None if has_prefix("ssl.") => Protocol::Ssl,
             None => Protocol::Plaintext,
         };
         let login = protocol.has_sasl().then(|| Login::of(properties));
@@ -52,30 +53,35 @@ impl Security {
         })
     }
 
-    /// Opens a connection by `open`. Java reads a file as Latin-1, so a password beyond ASCII in a JAAS line has a second
-    /// reading. That is tried if the first one is refused, and stays in use once it has passed.
+    /// Opens a connection by calling `open`, and retries once if the password's encoding is
+    /// ambiguous.
+    ///
+    /// Java reads a file as Latin-1, so a non-ASCII password in a JAAS line has a second decoding.
+    /// That one is tried if the first is rejected, and stays in use once it has succeeded.
     ///
     /// # Errors
-    /// Those of `open`. `mismatch` tells whether one is a refusal.
+    /// If `open` fails. `mismatch` extracts from such an error whether the credentials were
+    /// rejected.
     pub async fn open<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         open: impl Fn(Self) -> F,
         mismatch: fn(&E) -> Option<Mismatch>,
     ) -> Result<T, E> {
-        let second = self
+        let fallback = self
             .login()
             .and_then(|login| Some((login, login.of_java()?)));
-        let (login, of_java) = match (open(self.clone()).await, second) {
-            (Err(error), Some(second)) if mismatch(&error) == Some(Mismatch::Credentials) => second,
+        let (login, as_latin1) = match (open(self.clone()).await, fallback) {
+            (Err(error), Some(fallback)) if mismatch(&error) == Some(Mismatch::Credentials) => fallback,
             (outcome, _) => return outcome,
         };
-        let second = Self {
+        let fallback = Self {
             tls: self.tls.clone(),
-            login: Some(Arc::new(of_java)),
+            login: Some(Arc::new(as_latin1)),
         };
-        open(second).await.inspect(|_| login.keep_java())
+        open(fallback).await.inspect(|_| login.keep_java())
     }
 
+    /// Returns the effective `security.protocol`.
     pub fn protocol(&self) -> Protocol {
         match (&self.tls, &self.login) {
             (None, None) => Protocol::Plaintext,
@@ -85,10 +91,12 @@ impl Security {
         }
     }
 
+    /// Returns the TLS configuration, or `None` without TLS.
     pub fn tls(&self) -> Option<&Tls> {
         self.tls.as_deref()
     }
 
+    /// Returns the SASL credentials, or `None` without a login.
     pub fn login(&self) -> Option<&Login> {
         self.login.as_deref()
     }

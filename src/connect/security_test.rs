@@ -1,4 +1,4 @@
-//! Files of settings, as people save them.
+//! Tests of `client.properties` files, in the forms in which people save them.
 
 use std::fs;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 fn security(text: &str) -> Result<Security, String> {
-    let security = Properties::parse(text).and_then(|all| Security::from_properties(&all));
+    let security = Properties::parse(text).and_then(|properties| Security::from_properties(&properties));
     security.map_err(|error| error.to_string())
 }
 
@@ -26,7 +26,7 @@ async fn first_message(security: &Security) -> String {
 #[tokio::test]
 async fn a_password_arrives_as_its_client_would_send_it() {
     let dir = tempfile::tempdir().unwrap();
-    let at = dir.path().display();
+    let dir_path = dir.path().display();
     fs::write(dir.path().join("secret"), "\u{feff}in a file \r\n").unwrap();
     fs::write(dir.path().join("secrets"), "word=provided\na\\:b=colon\n").unwrap();
     let kcat = "sasl.mechanisms=plain\nsasl.username=ann\n";
@@ -42,17 +42,17 @@ async fn a_password_arrives_as_its_client_would_send_it() {
         (format!("{kcat}sasl.password = \"quoted\" "), "\"quoted\""),
         (format!("{kcat}sasl.password=${{p:x}}"), "${p:x}"),
         (
-            format!("{kcat}sasl.password.file={at}/secret"),
+            format!("{kcat}sasl.password.file={dir_path}/secret"),
             "in a file ",
         ),
         (java("K\\u00f6ln"), "Köln"),
         (java("old") + "sasl.password=new", "new"),
         (
-            provider("FileConfigProvider") + &java(&format!("${{p:{at}/secrets:word}}")),
+            provider("FileConfigProvider") + &java(&format!("${{p:{dir_path}/secrets:word}}")),
             "provided",
         ),
         (
-            provider("FileConfigProvider") + &java(&format!("${{p:{at}/secrets:a:b}}")),
+            provider("FileConfigProvider") + &java(&format!("${{p:{dir_path}/secrets:a:b}}")),
             "colon",
         ),
         (
@@ -64,7 +64,7 @@ async fn a_password_arrives_as_its_client_would_send_it() {
             "hunter2",
         ),
         (
-            provider("DirectoryConfigProvider") + &java(&format!("${{p:{at}:secret}}")),
+            provider("DirectoryConfigProvider") + &java(&format!("${{p:{dir_path}:secret}}")),
             "in a file ",
         ),
         (
@@ -171,9 +171,9 @@ fn what_cannot_be_used_is_refused_without_its_secret() {
             "{text}: {error}"
         );
     }
-    let unread = Security::from_properties(Properties::new().set("acks", "all"));
+    let unsupported = Security::from_properties(Properties::new().set("acks", "all"));
     assert!(
-        unread
+        unsupported
             .unwrap_err()
             .to_string()
             .contains("'acks' has no effect")

@@ -14,16 +14,18 @@ use tokio_rustls::client::TlsStream;
 use crate::properties::text_of;
 use crate::{Properties, SecurityError};
 
-/// Whom a client trusts, and the certificate that it shows.
+/// A client's TLS configuration: the authorities that it trusts, and its own certificate.
 #[derive(Clone, Debug)]
 pub struct Tls {
     connector: Connector,
     trust_file: Option<PathBuf>,
+    /// Whether only one authority and its successors are trusted.
     is_pinned: bool,
 }
 
 impl Tls {
-    pub(crate) fn of(properties: &Properties) -> Result<Self, SecurityError> {
+    /// Loads the trust store and the key store that the `ssl.*` keys name.
+    pub(crate) fn of/*>from_properties*/(properties: &Properties) -> Result<Self, SecurityError> {
         let mut stores = Stores::default();
         for (key, value) in properties.iter() {
             // For librdkafka, `probe` and a directory such as /etc/ssl/certs both stand for many authorities.
@@ -40,14 +42,14 @@ impl Tls {
         if let Some(identity) = &identity {
             identity.check_valid(corelog_tls::now())?;
         }
-        let is_single = |trust: &Trust| {
-            let mut all = trust.certificates().iter();
-            let first = all.next();
-            all.all(|next| {
+        let has_one_authority = |trust: &Trust| {
+            let mut certificates = trust.certificates().iter();
+            let first = certificates.next();
+            certificates.all(|next| {
                 first.is_some_and(|first| lineage(&first.subject) == lineage(&next.subject))
             })
         };
-        let is_pinned = trust.as_ref().is_some_and(is_single);
+        let is_pinned = trust.as_ref().is_some_and(has_one_authority);
         let versions = properties.get("ssl.enabled.protocols").map(str::parse);
         let options = ClientOptions {
             trust,
@@ -65,7 +67,7 @@ impl Tls {
         })
     }
 
-    /// Shakes hands with the broker at `address`, which is `HOST:PORT`.
+    /// Performs the TLS handshake with the broker at `address`, which is `HOST:PORT`.
     ///
     /// # Errors
     /// See [`crate::Mismatch::of_handshake`].
@@ -77,7 +79,7 @@ impl Tls {
         connector.connect(name_of(address)?, stream).await
     }
 
-    /// A session before its handshake, for a caller that moves the bytes itself.
+    /// Creates a rustls session before its handshake, for a caller that does the I/O itself.
     ///
     /// # Errors
     /// If `address` has no valid host name.
@@ -85,24 +87,28 @@ impl Tls {
         ClientConnection::new(self.connector.config(), name_of(address)?).map_err(io::Error::other)
     }
 
-    /// The trust store, if it is a file.
+    /// Returns the path of the trust store, if it is a file.
     pub fn trust_file(&self) -> Option<&Path> {
         self.trust_file.as_deref()
     }
 
-    /// Whether a single authority is trusted, with its successor. Otherwise anybody who owns a domain may pass the handshake.
+    /// Returns whether only one authority and its successor are trusted. Otherwise anybody who owns
+    /// a domain may pass the handshake.
     pub fn is_pinned(&self) -> bool {
         self.is_pinned
     }
 }
 
-fn name_of(address: &str) -> io::Result<ServerName<'static>> {
+/// Extracts the TLS server name from `HOST:PORT`, without IPv6 brackets or zone.
+fn name_of/*>parse_server_name*/(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_matches(['[', ']']);
     let without_zone = host.split('%').next().unwrap_or(host);
     server_name(without_zone).map_err(io::Error::other)
 }
 
+/// Reads whether the broker's host name is verified. Fails if the settings turn off certificate
+/// verification.
 fn host_name_check(properties: &Properties) -> Result<HostNameCheck, SecurityError> {
     let verifies = properties.get("enable.ssl.certificate.verification");
     if verifies.is_some_and(|value| !value.eq_ignore_ascii_case("true")) {
@@ -120,8 +126,8 @@ fn host_name_check(properties: &Properties) -> Result<HostNameCheck, SecurityErr
     }
 }
 
-/// The PEM certificates of a directory, as one text.
-fn certificates_in(directory: &Path) -> Result<String, SecurityError> {
+/// Concatenates the PEM certificates in a directory. Skips unreadable files.
+fn certificates_in/*>read_certificate_dir*/(directory: &Path) -> Result<String, SecurityError> {
     let entries = directory.read_dir().map_err(|error| {
         SecurityError::new(format!("{} can't be read: {error}", directory.display()))
     })?;

@@ -1,4 +1,4 @@
-//! Where the tokens of OAUTHBEARER come from.
+//! Obtains the tokens for OAUTHBEARER.
 
 use std::sync::Arc;
 
@@ -12,52 +12,61 @@ use crate::SecurityError;
 use crate::keys::URLENCODE;
 use crate::login::Given;
 
+/// Supplies the OAuth token and the SASL extensions for each login.
 #[derive(Debug)]
-pub(crate) struct Tokens {
+pub(crate) struct Tokens/*>TokenProvider*/ {
     source: Source,
+    /// The names and values of the SASL extensions (KIP-342).
     extensions: Vec<(String, String)>,
 }
 
+/// The origin of a client's OAuth tokens.
 #[derive(Debug)]
-enum Source {
+enum Source/*>TokenSource*/ {
+    /// A token that is written in the settings.
     Fixed(SecretString),
     /// An endpoint, or a file that another program keeps current.
     Fetched(Box<Issuer>),
 }
 
-struct Issuer {
+/// Fetches tokens from an endpoint, and reuses each for three quarters of its lifetime.
+struct Issuer/*>TokenCache*/ {
     endpoint: TokenEndpoint,
-    /// The last token, and until when it is used. The lock is held while fetching, so connections share one token.
-    last: Mutex<Option<(SecretString, Instant)>>,
+    /// The last token, and until when it is used. The lock is held during a fetch, so that
+    /// connections share one token.
+    last/*>cached*/: Mutex<Option<(SecretString, Instant)>>,
 }
 
 impl std::fmt::Debug for Issuer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Issuer({})", self.endpoint.url)
+        write!(f, "TokenCache({})", self.endpoint.url)
     }
 }
 
 impl Tokens {
-    pub(crate) fn of(given: Given<'_>) -> Result<Self, SecurityError> {
-        let source = match given.first(&["sasl.oauthbearer.token"], &["oauth.access.token"]) {
+    /// Reads the OAuth settings. It doesn't fetch a token yet.
+    pub(crate) fn of/*>from_properties*/(config: Given<'_>) -> Result<Self, SecurityError> {
+        let source = match config.first(&["sasl.oauthbearer.token"], &["oauth.access.token"]) {
             Some(token) => Source::Fixed(token.into()),
             None => Source::Fetched(Box::new(Issuer {
-                endpoint: endpoint(given)?,
+                endpoint: endpoint(config)?,
                 last: Mutex::default(),
             })),
         };
-        let extensions = extensions(given)?;
+        let extensions = extensions(config)?;
         Ok(Self { source, extensions })
     }
 
+    /// Returns whether tokens come from a file.
     pub(crate) fn reads_file(&self) -> bool {
-        matches!(&self.source, Source::Fetched(issuer) if issuer.endpoint.url.file().is_some())
+        matches!(&self.source, Source::Fetched(cache) if cache.endpoint.url.file().is_some())
     }
 
+    /// Returns the credentials for one login, and fetches a token if needed.
     pub(crate) async fn credentials(&self) -> Result<Credentials, corelog_auth::Error> {
         let token = match &self.source {
             Source::Fixed(token) => token.clone(),
-            Source::Fetched(issuer) => issuer.token().await?,
+            Source::Fetched(cache) => cache.token().await?,
         };
         let extensions = self.extensions.clone();
         Ok(Credentials::Bearer { token, extensions })
@@ -65,33 +74,37 @@ impl Tokens {
 }
 
 impl Issuer {
-    async fn token(&self) -> Result<SecretString, corelog_auth::Error> {
-        let mut last = self.last.lock().await;
-        let asked = Instant::now();
-        if let Some((token, _)) = last.as_ref().filter(|(_, until)| asked < *until) {
+    /// Returns the cached token, or fetches a new one. A token without a known lifetime is not
+    /// cached.
+    async fn token/*>get_or_fetch*/(&self) -> Result<SecretString, corelog_auth::Error> {
+        let mut cached = self.last.lock().await;
+        let now = Instant::now();
+        if let Some((token, _)) = cached.as_ref().filter(|(_, refresh_at)| now < *refresh_at) {
             return Ok(token.clone());
         }
         let token = self.endpoint.fetch().await?;
-        // A session that ends with its token is renewed in the last quarter, and must get a newer token then.
-        let until = token
+        // A session that ends with its token is renewed in the last quarter, and must get a newer
+        // token then.
+        let refresh_at = token
             .lifetime
-            .and_then(|lifetime| asked.checked_add(lifetime / 4 * 3));
-        *last = until.map(|until| (token.value.clone(), until));
+            .and_then(|lifetime| now.checked_add(lifetime / 4 * 3));
+        *cached = refresh_at.map(|refresh_at| (token.value.clone(), refresh_at));
         Ok(token.value)
     }
 }
 
-fn endpoint(given: Given<'_>) -> Result<TokenEndpoint, SecurityError> {
-    let file = given.properties.get("sasl.oauthbearer.token.file");
+/// Builds the token endpoint from the settings. A token file takes precedence over a URL.
+fn endpoint/*>token_endpoint*/(config: Given<'_>) -> Result<TokenEndpoint, SecurityError> {
+    let file = config.properties.get("sasl.oauthbearer.token.file");
     let file = file.map(|path| std::path::absolute(path).map_err(SecurityError::new));
     let file = file
         .transpose()?
         .map(|path| format!("file:{}", path.display()));
-    let named = given.first(
+    let configured_url = config.first(
         &["sasl.oauthbearer.token.endpoint.url"],
         &["oauth.token.endpoint.uri"],
     );
-    let Some(text) = file.as_deref().or(named) else {
+    let Some(text) = file.as_deref().or(configured_url) else {
         return Err(SecurityError::new(
             "OAUTHBEARER needs a token: set sasl.oauthbearer.token.endpoint.url, sasl.oauthbearer.token.file or \
              sasl.oauthbearer.token",
@@ -99,15 +112,15 @@ fn endpoint(given: Given<'_>) -> Result<TokenEndpoint, SecurityError> {
     };
     let url: Url = text
         .parse()
-        .map_err(|why| SecurityError::new(format!("sasl.oauthbearer.token.endpoint.url: {why}")))?;
-    let id = given.first(
+        .map_err(|error| SecurityError::new(format!("sasl.oauthbearer.token.endpoint.url: {error}")))?;
+    let id = config.first(
         &[
             "sasl.oauthbearer.client.id",
             "sasl.oauthbearer.client.credentials.client.id",
         ],
         &["clientId", "oauth.client.id"],
     );
-    let secret = given.first(
+    let secret = config.first(
         &[
             "sasl.oauthbearer.client.secret",
             "sasl.oauthbearer.client.credentials.client.secret",
@@ -120,31 +133,33 @@ fn endpoint(given: Given<'_>) -> Result<TokenEndpoint, SecurityError> {
              clientSecret in sasl.jaas.config",
         ));
     }
-    let scope = given.first(&["sasl.oauthbearer.scope"], &["scope", "oauth.scope"]);
+    let scope = config.first(&["sasl.oauthbearer.scope"], &["scope", "oauth.scope"]);
     Ok(TokenEndpoint {
         url,
         client_id: id.unwrap_or_default().to_owned(),
         client_secret: secret.unwrap_or_default().into(),
         scope: scope.map(str::to_owned),
-        urlencodes: urlencodes(given)?,
-        tls: endpoint_tls(given)?,
+        urlencodes: urlencodes(config)?,
+        tls: endpoint_tls(config)?,
     })
 }
 
-fn urlencodes(given: Given<'_>) -> Result<bool, SecurityError> {
-    let text = given.properties.get(URLENCODE).unwrap_or("false");
+/// Returns whether the client's id and secret are to be URL-encoded. The default is false.
+fn urlencodes/*>parse_urlencode*/(config: Given<'_>) -> Result<bool, SecurityError> {
+    let text = config.properties.get(URLENCODE).unwrap_or("false");
     text.to_lowercase()
         .parse()
         .map_err(|_| SecurityError::new(format!("{URLENCODE} is true or false")))
 }
 
-/// The endpoint has stores of its own. Without a trust store, the host's authorities are trusted.
-fn endpoint_tls(given: Given<'_>) -> Result<Option<Arc<ClientConfig>>, SecurityError> {
+/// Builds the TLS configuration for the token endpoint, which has its own stores. `None` if the
+/// settings name none. Without a trust store, the host's authorities are trusted.
+fn endpoint_tls(config: Given<'_>) -> Result<Option<Arc<ClientConfig>>, SecurityError> {
     let mut stores = Stores::default();
-    for (name, value) in given.jaas.iter().flat_map(|jaas| jaas.options()) {
+    for (name, value) in config.jaas.iter().flat_map(|jaas| jaas.options()) {
         stores.set(name, value.expose_secret())?;
     }
-    if let Some(path) = given.properties.get("https.ca.location") {
+    if let Some(path) = config.properties.get("https.ca.location") {
         stores.truststore = Some(path.into());
     }
     if !stores.names_trust() && !stores.names_identity() {
@@ -158,19 +173,19 @@ fn endpoint_tls(given: Given<'_>) -> Result<Option<Arc<ClientConfig>>, SecurityE
     Ok(Some(Connector::new(&options)?.config()))
 }
 
-/// SASL extensions (KIP-342), such as the logical cluster of a hosted service.
-fn extensions(given: Given<'_>) -> Result<Vec<(String, String)>, SecurityError> {
-    let mut all = Vec::new();
-    for (name, value) in given.jaas.iter().flat_map(|jaas| jaas.options()) {
+/// Reads the SASL extensions (KIP-342), such as the logical cluster of a hosted service.
+fn extensions/*>parse_extensions*/(config: Given<'_>) -> Result<Vec<(String, String)>, SecurityError> {
+    let mut pairs = Vec::new();
+    for (name, value) in config.jaas.iter().flat_map(|jaas| jaas.options()) {
         let name = name.strip_prefix("extension_");
-        all.extend(name.map(|name| (name.to_owned(), value.expose_secret().to_owned())));
+        pairs.extend(name.map(|name| (name.to_owned(), value.expose_secret().to_owned())));
     }
-    let listed = given.properties.get("sasl.oauthbearer.extensions");
+    let listed = config.properties.get("sasl.oauthbearer.extensions");
     for pair in listed.iter().flat_map(|list| list.split(',')) {
         let (name, value) = pair.trim().split_once('=').ok_or_else(|| {
             SecurityError::new("sasl.oauthbearer.extensions takes NAME=VALUE, separated by commas")
         })?;
-        all.push((name.to_owned(), value.to_owned()));
+        pairs.push((name.to_owned(), value.to_owned()));
     }
-    Ok(all)
+    Ok(pairs)
 }

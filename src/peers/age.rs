@@ -1,19 +1,22 @@
-//! A data directory proves its age. Pure: [`crate::AgeKeeper`] reads and writes it.
+//! Detects a data directory that was restored from a backup. This module does no I/O:
+//! [`crate::AgeKeeper`] loads and stores its state.
 //!
-//! A member has a *counter*, which only rises. It tells a value only once that is durable. Its peers store the highest
-//! value that they have heard, and tell it back in each greeting. So a directory of which a peer has heard a later
-//! value is a backup or a snapshot. It is *outdated*: it lacks votes and acknowledgements that others count on.
+//! Each member has an *age counter*, which only increases. It sends a value only once that value is
+//! durable. Its peers store the highest value that they have seen, and send it back in each
+//! handshake. If a peer has seen a later value than the directory has, the directory is a backup or
+//! a snapshot. It is *outdated*: it lacks votes and acknowledgements that other nodes rely on.
 //!
-//! A value is stored with the process that told it. Say a backup has 10, and peer C has heard 12. The node starts
-//! while C is down, and counts on to 20. When C is back, its 12 is of another process and above the 10 with which this
-//! process started. So the directory is still found out.
+//! A value is stored with the id of the process that sent it. Suppose that a backup has 10, and
+//! peer C has seen 12. The node starts while C is down, and counts on to 20. When C returns, its 12
+//! is from another process, and above the 10 with which this process started. So the backup is
+//! still detected.
 //!
 //! | bytes | in a proof, from byte 8 on (little-endian) |
 //! |---|---|
 //! | 8 | the sender's counter |
-//! | 8, 3 | the highest counter that it has heard of the receiver's directory, and of which process |
-//! | 1 | how many voters the metadata has, as far as the sender knows; at least 1 |
-//! | 4 | CRC32C of the 20 bytes before |
+//! | 8, 3 | the highest counter that it has seen of the receiver's directory, and its process |
+//! | 1 | the number of metadata voters, in the sender's view; at least 1 |
+//! | 4 | CRC32C of the preceding 20 bytes |
 //!
 //! Version 0.1 sends zeros there, and ignores what it receives.
 
@@ -26,82 +29,90 @@ use crate::hello::{Hello, Side};
 use crate::question::History;
 use crate::refusal::Refusal;
 
-/// An outdated directory goes on so far above what a peer has heard that no other peer has heard more. Otherwise the
-/// node would lose its state again when that other peer returns.
-const JUMP: u64 = 1 << 32;
+/// How far an outdated directory advances its counter, so that no other peer can have seen a higher
+/// one. Otherwise the node would lose its state again when such a peer returns.
+const JUMP/*>OUTDATED_COUNTER_JUMP*/: u64 = 1 << 32;
 
-/// A value of a counter, and the process that has told it.
+/// A value of an age counter, and the id of the process that has sent it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Stamp {
+pub(crate) struct Stamp/*>AgeStamp*/ {
     pub(crate) counter: u64,
     pub(crate) process: [u8; 3],
 }
 
-/// What a node says about ages in a greeting.
+/// The age counters that a node sends in its handshake proof.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Claim {
+pub(crate) struct Claim/*>AgeClaim*/ {
+    /// The sender's own counter.
     pub(crate) counter: u64,
-    pub(crate) heard: Stamp,
-    pub(crate) voters: u8,
+    /// The highest counter that the sender has seen of the receiver's directory.
+    pub(crate) heard/*>seen_of_receiver*/: Stamp,
+    /// The size of the controller quorum, in the sender's view.
+    pub(crate) voters/*>voter_count*/: u8,
 }
 
-/// What outlives a process.
+/// The contents of the file `age`: this directory's counter, and those seen of its peers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct Stored/*>StoredAge*/ {
     pub(crate) counter: u64,
-    /// The directory was found outdated, and not all of its logs say so yet.
+    /// Whether the directory was found outdated, and not all of its logs have recorded that yet.
     pub(crate) is_outdated: bool,
-    /// The incarnation of each peer, and the highest that was heard of it.
-    pub(crate) heard: BTreeMap<NodeId, (u64, Stamp)>,
+    /// Each peer's incarnation, and the highest counter seen of it.
+    pub(crate) heard/*>peers*/: BTreeMap<NodeId, (u64, Stamp)>,
 }
 
-/// With how many nodes a start compares.
+/// The size of the controller quorum, which decides with how many peers a starting node compares
+/// its age.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Quorum {
-    /// Of the metadata, as this directory knows them.
-    pub voters: usize,
-    /// This node is one of them.
+pub struct Quorum/*>AgeQuorum*/ {
+    /// The number of metadata voters, according to this directory.
+    pub voters/*>voter_count*/: usize,
+    /// Whether this node is a voter.
     pub is_voter: bool,
 }
 
-/// The age of this node's directory, and what it knows of others'.
-pub(crate) struct Age {
-    /// Its counter is durable. The rest may be newer than the file.
+/// Compares age counters with peers, to detect that this data directory is a restored backup.
+pub(crate) struct Age/*>AgeTracker*/ {
+    /// The persistent state. Its counter is durable, and the rest may be newer than the file.
     stored: Stored,
+    /// The random id of this process.
     process: [u8; 3],
-    /// No earlier process of this directory has told a higher counter.
-    base: u64,
+    /// An upper bound on the counters that earlier processes of this directory have sent.
+    base/*>base_counter*/: u64,
     quorum: Quorum,
-    /// The peers that this process has greeted, and whether each has a counter.
-    compared: BTreeMap<NodeId, bool>,
-    /// The start has its verdict. A later one takes another start.
-    is_proven: bool,
-    is_overtaken: bool,
-    unsaved: Unsaved,
+    /// The peers with which this process has compared ages, and whether each has a counter.
+    compared/*>compared_peers*/: BTreeMap<NodeId, bool>,
+    /// Whether startup has decided if the directory is outdated. Changing that takes a restart.
+    is_proven/*>is_startup_check_done*/: bool,
+    /// Whether the directory was found outdated after startup had decided.
+    is_overtaken/*>needs_restart*/: bool,
+    unsaved/*>save_urgency*/: Unsaved,
 }
 
-/// How soon the file should be written.
+/// How soon the file `age` must be written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Unsaved {
-    Nothing,
-    /// With the next rise of the counter.
+pub(crate) enum Unsaved/*>SaveUrgency*/ {
+    /// The file is up to date.
+    Nothing/*>NotNeeded*/,
+    /// The write can wait for the next increment of the counter.
     Later,
-    /// A peer has started or gone, so this may be the last that is heard of it.
+    /// A peer has started or disconnected, so this may be the last value seen of it.
     Now,
 }
 
 impl Claim {
-    pub(crate) fn write(self, proof: &mut [u8; HEAD_BYTES]) {
+    /// Writes the claim and its checksum to bytes 8 to 31 of a proof.
+    pub(crate) fn write/*>write_to*/(self, proof: &mut [u8; HEAD_BYTES]) {
         proof[8..16].copy_from_slice(&self.counter.to_le_bytes());
         proof[16..24].copy_from_slice(&self.heard.counter.to_le_bytes());
         proof[24..27].copy_from_slice(&self.heard.process);
         proof[27] = self.voters;
-        let sum = crc32c(&proof[8..28]);
-        proof[28..32].copy_from_slice(&sum.to_le_bytes());
+        let checksum = crc32c(&proof[8..28]);
+        proof[28..32].copy_from_slice(&checksum.to_le_bytes());
     }
 
-    /// None from a node without a counter.
-    pub(crate) fn read(proof: &[u8; HEAD_BYTES]) -> Result<Option<Self>, Refusal> {
+    /// Reads the claim in a proof. `None` if the sender has no counter. Fails on a wrong checksum.
+    pub(crate) fn read/*>read_from*/(proof: &[u8; HEAD_BYTES]) -> Result<Option<Self>, Refusal> {
         if proof[8..32] == [0; 24] {
             return Ok(None);
         }
@@ -133,8 +144,8 @@ impl Age {
         }
     }
 
-    /// What this node tells the one that has said `hello`.
-    pub(crate) fn claim(&self, hello: &Hello) -> Claim {
+    /// Builds the claim for the peer that has sent `hello`.
+    pub(crate) fn claim/*>claim_for*/(&self, hello: &Hello) -> Claim {
         Claim {
             counter: self.told(),
             heard: self.heard_of(hello).unwrap_or_default(),
@@ -142,9 +153,10 @@ impl Age {
         }
     }
 
-    /// An outdated directory tells no counter until its replicas have started. If it was started by mistake and found
-    /// no quorum, the real directory can still come back.
-    fn told(&self) -> u64 {
+    /// Returns the counter to send to peers. An outdated directory sends 0 until its replicas have
+    /// started. So if it was started by mistake and found no quorum, the real directory can still
+    /// return.
+    fn told/*>advertised_counter*/(&self) -> u64 {
         if self.stored.is_outdated {
             0
         } else {
@@ -152,12 +164,14 @@ impl Age {
         }
     }
 
-    fn heard_of(&self, hello: &Hello) -> Option<Stamp> {
+    /// Returns the highest counter seen of the directory that `hello` names.
+    fn heard_of/*>highest_seen*/(&self, hello: &Hello) -> Option<Stamp> {
         let (incarnation, stamp) = self.stored.heard.get(&hello.node)?;
         (*incarnation == hello.incarnation).then_some(*stamp)
     }
 
-    /// The peer on that `side` of a connection has proven that it knows the secret, and claims this.
+    /// Processes the claim of an authenticated peer, and marks this directory outdated if the peer
+    /// has seen a later counter of it. `side` is the peer's side of the connection.
     pub(crate) fn compare(&mut self, hello: &Hello, claim: Option<Claim>, side: Side) {
         self.compared.insert(hello.node, claim.is_some());
         let Some(claim) = claim else {
@@ -165,12 +179,13 @@ impl Age {
         };
         let is_current = self
             .heard_of(hello)
-            .is_none_or(|heard| heard.counter <= claim.counter);
-        // A caller speaks first. Its counter must not replace the stamp that is about to show it outdated.
+            .is_none_or(|seen| seen.counter <= claim.counter);
+        // A connecting peer sends its claim first. Its counter must not replace the stamp that is
+        // about to show it that it is outdated.
         if matches!(side, Side::Listens)
             || self
                 .heard_of(hello)
-                .is_none_or(|heard| heard.process == hello.process)
+                .is_none_or(|seen| seen.process == hello.process)
         {
             self.hear(hello, claim.counter);
         }
@@ -178,29 +193,32 @@ impl Age {
             // The cluster may have shrunk while this node was away.
             self.quorum.voters = self.quorum.voters.min(usize::from(claim.voters));
         }
-        let told_max = if claim.heard.process == self.process {
+        // In a current directory, a value from another process can't exceed the counter with which
+        // this process started.
+        let sent_max = if claim.heard.process == self.process {
             self.stored.counter.max(self.base)
         } else {
             self.base
         };
-        if claim.heard.counter > told_max {
+        if claim.heard.counter > sent_max {
             let node = hello.node.0;
-            let heard = claim.heard.counter;
-            let own = self.stored.counter;
+            let seen = claim.heard.counter;
+            let local = self.stored.counter;
             tracing::info!(
                 node,
-                heard,
-                own,
-                "a peer has heard a later counter of this node"
+                heard = seen,
+                own = local,
+                "this data directory is outdated: a peer has seen a later age counter of it"
             );
-            self.base = heard.max(own).saturating_add(JUMP);
+            self.base = seen.max(local).saturating_add(JUMP);
             self.stored.is_outdated = true;
             self.is_overtaken |= self.is_proven;
         }
     }
 
+    /// Returns the data by which peers check whether this node's member list is current.
     pub(crate) fn history(&self, members_epoch: u32) -> History {
-        // Its base has jumped, and its metadata is still the old one.
+        // After a late detection the base has jumped, but the metadata is still the old one.
         let base = if self.is_overtaken { 0 } else { self.base };
         History {
             members_epoch,
@@ -209,100 +227,107 @@ impl Age {
         }
     }
 
-    /// Whether a greeting of this node would show that directory outdated.
-    pub(crate) fn outdates(&self, incarnation: u64, history: History) -> bool {
-        self.stored.heard.values().any(|(known, heard)| {
-            *known == incarnation
-                && heard.process != history.process
-                && heard.counter > history.base
+    /// Returns whether a handshake with this node would show a peer's directory to be outdated.
+    pub(crate) fn outdates/*>is_peer_outdated*/(&self, incarnation: u64, history: History) -> bool {
+        self.stored.heard.values().any(|(stored_incarnation, seen)| {
+            *stored_incarnation == incarnation
+                && seen.process != history.process
+                && seen.counter > history.base
         })
     }
 
-    /// A peer tells its counter.
-    pub(crate) fn hear(&mut self, hello: &Hello, counter: u64) {
-        let before = self.heard_of(hello);
-        if before.is_some_and(|before| before.counter >= counter) {
+    /// Records a peer's counter if it is the highest seen so far, and schedules a save.
+    pub(crate) fn hear/*>record_peer_counter*/(&mut self, hello: &Hello, counter: u64) {
+        let previous = self.heard_of(hello);
+        if previous.is_some_and(|previous| previous.counter >= counter) {
             return;
         }
         let process = hello.process;
-        let heard = (hello.incarnation, Stamp { counter, process });
-        self.stored.heard.insert(hello.node, heard);
-        self.unsaved = self.unsaved.max(match before {
-            Some(before) if before.process == process && counter - before.counter < JUMP => {
+        let seen = (hello.incarnation, Stamp { counter, process });
+        self.stored.heard.insert(hello.node, seen);
+        self.unsaved = self.unsaved.max(match previous {
+            Some(previous) if previous.process == process && counter - previous.counter < JUMP => {
                 Unsaved::Later
             }
             _ => Unsaved::Now,
         });
     }
 
-    /// The last connection with some peer has ended.
-    pub(crate) fn lose_peer(&mut self) {
+    /// Makes a pending save urgent, because the last connection with a peer has closed.
+    pub(crate) fn lose_peer/*>on_peer_disconnected*/(&mut self) {
         if self.unsaved == Unsaved::Later {
             self.unsaved = Unsaved::Now;
         }
     }
 
-    /// The metadata has so many voters now.
-    pub(crate) fn set_voters(&mut self, voters: usize) {
+    /// Updates the number of metadata voters. It is ignored until the startup check is done.
+    pub(crate) fn set_voters/*>set_voter_count*/(&mut self, voters: usize) {
         if self.is_proven {
             self.quorum.voters = voters;
         }
     }
 
-    /// What a beat tells this peer. None if it could not read that.
-    pub(crate) fn counter_for(&self, node: NodeId) -> Option<u64> {
+    /// Returns the counter to send in a heartbeat to `node`. `None` if that peer couldn't decode
+    /// it.
+    pub(crate) fn counter_for/*>heartbeat_counter*/(&self, node: NodeId) -> Option<u64> {
         (self.compared.get(&node) == Some(&true)).then_some(self.told())
     }
 
+    /// Returns whether this process has compared ages with `node`.
     pub(crate) fn has_compared(&self, node: NodeId) -> bool {
         self.compared.contains_key(&node)
     }
 
-    /// Whether any peer would hear of a higher counter.
+    /// Returns whether this process has compared with any peer, which would see a higher counter.
     pub(crate) fn has_peers(&self) -> bool {
         !self.compared.is_empty()
     }
 
-    /// Any member counts, because this directory may not know which ones vote by now.
+    /// Returns whether as many nodes have compared as a majority of the voters. Any member counts,
+    /// because this directory may not have the current list of voters.
     pub(crate) fn has_quorum(&self) -> bool {
         self.compared.len() + usize::from(self.quorum.is_voter) > self.quorum.voters / 2
     }
 
-    /// Ends the comparison of the start. Gives whether the directory is outdated.
-    pub(crate) fn prove(&mut self) -> bool {
+    /// Ends the startup check, and returns whether the directory is outdated.
+    pub(crate) fn prove/*>finish_startup_check*/(&mut self) -> bool {
         self.is_proven = true;
         self.stored.is_outdated
     }
 
-    /// The directory was found outdated after the start, so its replicas run as if they had their state.
-    pub(crate) fn is_overtaken(&self) -> bool {
+    /// Returns whether the directory was found outdated after startup. Its replicas then run as if
+    /// their state were intact, so the process must restart.
+    pub(crate) fn is_overtaken/*>needs_restart*/(&self) -> bool {
         self.is_overtaken
     }
 
-    /// All logs say that their replicas have lost their state. Gives whether the file has to change.
-    pub(crate) fn hand_to_logs(&mut self) -> bool {
+    /// Clears the outdated flag, once all logs have recorded that their replicas lost their state.
+    /// Returns whether the file must be written.
+    pub(crate) fn hand_to_logs/*>clear_outdated*/(&mut self) -> bool {
         !self.is_overtaken && std::mem::take(&mut self.stored.is_outdated)
     }
 
-    pub(crate) fn unsaved(&self) -> Unsaved {
+    pub(crate) fn unsaved/*>save_urgency*/(&self) -> Unsaved {
         self.unsaved
     }
 
-    /// What to write, with a counter that is higher by `rise`. [`Age::saved`] or [`Age::not_saved`] follows.
-    pub(crate) fn save(&mut self, rise: u64) -> Stored {
+    /// Returns the state to write, with the counter raised by `increment`. The caller then calls
+    /// [`Age::saved`] or [`Age::not_saved`].
+    pub(crate) fn save/*>begin_save*/(&mut self, increment: u64) -> Stored {
         self.unsaved = Unsaved::Nothing;
         Stored {
-            counter: self.stored.counter.max(self.base).saturating_add(rise),
+            counter: self.stored.counter.max(self.base).saturating_add(increment),
             ..self.stored.clone()
         }
     }
 
-    /// This counter is durable, and may be told.
-    pub(crate) fn saved(&mut self, counter: u64) {
+    /// Records that `counter` is durable, and may be sent to peers.
+    pub(crate) fn saved/*>on_saved*/(&mut self, counter: u64) {
         self.stored.counter = counter;
     }
 
-    pub(crate) fn not_saved(&mut self) {
+    /// Schedules another save after a failed write.
+    pub(crate) fn not_saved/*>on_save_failed*/(&mut self) {
         self.unsaved = self.unsaved.max(Unsaved::Later);
     }
 }

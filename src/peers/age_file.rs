@@ -1,4 +1,4 @@
-//! The file `age` in the data directory. It is replaced as a whole.
+//! Encodes and decodes the file `age` in the data directory. Each write replaces the whole file.
 //!
 //! | bytes | field (little-endian) |
 //! |---|---|
@@ -6,19 +6,21 @@
 //! | 4 | CRC32C of all that follows |
 //! | 16 | cluster |
 //! | 8 | counter |
-//! | 1 | 1 if the directory is outdated, and not all of its logs say so yet |
-//! | 23 per peer | node id (4), incarnation (8), the highest counter that was heard (8), process (3) |
+//! | 1 | 1 if the directory is outdated, and not all of its logs record that yet |
+//! | 23 per peer | node id (4), incarnation (8), the highest counter seen (8), process (3) |
 
 use bytes::{Buf, BufMut};
 use corelog_base::{CollectTree, NodeId, crc32c};
 
 use crate::age::{Stamp, Stored};
 
-pub(crate) const NAME: &str = "age";
+pub(crate) const NAME/*>AGE_FILE_NAME*/: &str = "age";
 const MAGIC: &[u8; 8] = b"CLGAGE\x01\x00";
-const OWN_BYTES: usize = 9;
-const PEER_BYTES: usize = 23;
+/// The size of this directory's counter and outdated flag.
+const OWN_BYTES/*>LOCAL_STATE_BYTES*/: usize = 9;
+const PEER_BYTES/*>PEER_ENTRY_BYTES*/: usize = 23;
 
+/// Encodes the contents of the file `age` for a member of `cluster`.
 pub(crate) fn encode(cluster: [u8; 16], stored: &Stored) -> Vec<u8> {
     let mut body = cluster.to_vec();
     body.put_u64_le(stored.counter);
@@ -32,17 +34,18 @@ pub(crate) fn encode(cluster: [u8; 16], stored: &Stored) -> Vec<u8> {
     [&MAGIC[..], &crc32c(&body).to_le_bytes(), &body].concat()
 }
 
-/// None if the file is corrupt. After `corelog log recover` it is of another cluster, and says nothing.
+/// Decodes the file `age`, or returns `None` if it is corrupt. A file of another cluster, as after
+/// `corelog log recover`, counts as empty.
 pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<Stored> {
-    let (sum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
-    if crc32c(body) != u32::from_le_bytes(*sum) {
+    let (checksum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+    if crc32c(body) != u32::from_le_bytes(*checksum) {
         return None;
     }
     let Some(body) = body.strip_prefix(&cluster) else {
         return Some(Stored::default());
     };
-    let (mut own, peers) = body.split_at_checked(OWN_BYTES)?;
-    let peer = |mut bytes: &[u8]| {
+    let (mut local, peers) = body.split_at_checked(OWN_BYTES)?;
+    let decode_peer = |mut bytes: &[u8]| {
         let node = NodeId(bytes.get_i32_le());
         let incarnation = bytes.get_u64_le();
         let mut stamp = Stamp {
@@ -53,9 +56,9 @@ pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<Stored> {
         (node, (incarnation, stamp))
     };
     Some(Stored {
-        counter: own.get_u64_le(),
-        is_outdated: own.get_u8() != 0,
-        heard: peers.chunks_exact(PEER_BYTES).map(peer).collect_tree(),
+        counter: local.get_u64_le(),
+        is_outdated: local.get_u8() != 0,
+        heard: peers.chunks_exact(PEER_BYTES).map(decode_peer).collect_tree(),
     })
 }
 
@@ -64,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_sound_file_of_this_cluster_counts() {
+    fn only_a_sound_file_of_this_cluster_counts/*>only_an_intact_file_of_this_cluster_counts*/() {
         let stamp = Stamp {
             counter: 5,
             process: [1, 2, 3],
@@ -78,11 +81,11 @@ mod tests {
         assert_eq!(bytes.len(), 28 + OWN_BYTES + PEER_BYTES);
         assert_eq!(decode([7; 16], &bytes), Some(stored));
         assert_eq!(decode([8; 16], &bytes), Some(Stored::default()));
-        for at in 0..bytes.len() {
+        for position in 0..bytes.len() {
             let mut flipped = bytes.clone();
-            flipped[at] ^= 1;
+            flipped[position] ^= 1;
             assert_eq!(decode([7; 16], &flipped), None);
-            assert_eq!(decode([7; 16], &bytes[..at]), None);
+            assert_eq!(decode([7; 16], &bytes[..position]), None);
         }
     }
 }

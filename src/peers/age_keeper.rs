@@ -1,4 +1,5 @@
-//! Compares the age of the data directory at a start, and counts on afterwards. See [`crate::age`] for the rule.
+//! Checks the age of the data directory at startup, and increments its counter afterwards.
+//! [`crate::age`] has the rule.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,25 +14,29 @@ use crate::age_file::{NAME, decode, encode};
 use crate::peers::{Inner, Peers};
 use crate::pulse::SWEEP;
 
-/// A copy of the directory that is younger than this may go unnoticed.
-const RISE_EVERY: Duration = Duration::from_secs(5);
-/// Between two looks at who has compared.
-const COMPARE_EVERY: Duration = Duration::from_millis(5);
-/// How long a start that has its quorum waits for the other peers. One that answers later may cost a restart.
-const STRAGGLERS_MAX: Duration = Duration::from_millis(500);
-/// A disk that hangs holds up neither a stop nor a restart for longer.
-const LAST_WRITE_MAX: Duration = Duration::from_secs(2);
-/// The time for the last counter to leave, before the connections close.
-const LAST_BEAT: Duration = Duration::from_millis(5);
+/// How often the age counter is incremented. A backup that is younger than this may go undetected.
+const RISE_EVERY/*>INCREMENT_INTERVAL*/: Duration = Duration::from_secs(5);
+/// How often startup checks which peers have compared ages.
+const COMPARE_EVERY/*>COMPARE_POLL_INTERVAL*/: Duration = Duration::from_millis(5);
+/// How long startup waits for the remaining peers once it has a quorum. A peer that responds later
+/// may cause a restart.
+const STRAGGLERS_MAX/*>STRAGGLER_WAIT_MAX*/: Duration = Duration::from_millis(500);
+/// How long a stop or a restart waits for the last write of the file, in case the disk hangs.
+const LAST_WRITE_MAX/*>FINAL_WRITE_TIMEOUT*/: Duration = Duration::from_secs(2);
+/// How long a stop waits for the last counter to be sent, before the connections close.
+const LAST_BEAT/*>FINAL_HEARTBEAT_WAIT*/: Duration = Duration::from_millis(5);
 
-/// Lives on core 0. All cores of the node must [`Peers::share`] their directories. Clones are the same.
-pub struct AgeKeeper {
+/// Maintains the file `age`, by which a node detects that its data directory is a restored backup.
+///
+/// It lives on core 0. All cores of the node must have called [`Peers::share`]. Clones share their
+/// state.
+pub struct AgeKeeper/*>DataDirAgeMonitor*/ {
     peers: Rc<Inner>,
     path: PathBuf,
-    /// One write at a time, so that the file never goes back.
-    turn: Credits,
-    /// The last write has failed, and the log has said so.
-    fails: Shared<bool>,
+    /// Allows one write at a time, so that the file never goes back to an older state.
+    turn/*>write_lock*/: Credits,
+    /// Whether the last write has failed. Only the first failure in a row is logged.
+    fails/*>is_failing*/: Shared<bool>,
     was_outdated: bool,
 }
 
@@ -48,72 +53,77 @@ impl Clone for AgeKeeper {
 }
 
 impl AgeKeeper {
-    /// Waits until this node and its peers, a quorum together, have compared. No core may send or
-    /// [`Peers::attach`] before this returns.
+    /// Loads the file `age`, and waits until a quorum, including this node, has compared counters.
+    /// No core may send or call [`Peers::attach`] before this returns.
     ///
     /// # Errors
-    /// The file is there and can't be read; what to do about that.
-    pub async fn prove(peers: &Peers, dir: &Path, quorum: Quorum) -> Result<Self, String> {
-        let mut keeper = Self {
+    /// If the file exists and can't be read. The message includes the remedy.
+    pub async fn prove/*>check_at_startup*/(peers: &Peers, dir: &Path, quorum: Quorum) -> Result<Self, String> {
+        let mut monitor = Self {
             peers: Rc::clone(&peers.0),
             path: dir.join(NAME),
             turn: Credits::new(1),
             fails: Shared::new(false),
             was_outdated: false,
         };
-        let age = Age::new(keeper.read().await?, peers.0.me.process, quorum);
+        let age = Age::new(monitor.read().await?, peers.0.me.process, quorum);
         peers.0.nodes.with(|nodes| nodes.directories.set_age(age));
         let rt = &peers.0.rt;
-        while !keeper.age(|age| age.has_quorum()) {
-            keeper.dial();
+        while !monitor.age(|age| age.has_quorum()) {
+            monitor.dial();
             rt.sleep(COMPARE_EVERY).await;
         }
-        let until = rt.now() + STRAGGLERS_MAX;
-        while keeper.dial().iter().any(|node| !peers.fails(*node)) && rt.now() < until {
+        let deadline = rt.now() + STRAGGLERS_MAX;
+        while monitor.dial().iter().any(|node| !peers.fails(*node)) && rt.now() < deadline {
             rt.sleep(COMPARE_EVERY).await;
         }
-        keeper.was_outdated = keeper.age(Age::prove);
-        if keeper.age(|age| age.has_peers()) {
-            keeper.write(1).await;
+        monitor.was_outdated = monitor.age(Age::prove);
+        if monitor.age(|age| age.has_peers()) {
+            monitor.write(1).await;
         }
-        Ok(keeper)
+        Ok(monitor)
     }
 
-    /// Whether all replicas of the directory have to start as ones that have lost their state. Each start says so again
-    /// until [`AgeKeeper::hand_to_logs`].
+    /// Returns whether all replicas must start as having lost their state. This stays true across
+    /// restarts until [`AgeKeeper::hand_to_logs`] is called.
     pub fn was_outdated(&self) -> bool {
         self.was_outdated
     }
 
-    /// All replicas have started, and the logs of all cores are flushed: they remember a loss of state from now on.
-    pub async fn hand_to_logs(&self) {
+    /// Clears the outdated flag in the file. Call it once all replicas have started and all logs
+    /// are flushed, because the logs then record the lost state.
+    pub async fn hand_to_logs/*>clear_outdated*/(&self) {
         if self.age(Age::hand_to_logs) {
             self.write(0).await;
         }
     }
 
-    /// Counts on. Returns true if a peer shows that the directory is outdated after all, as when a virtual machine was
-    /// resumed from a snapshot. No peer is let in any more then, and the process has to start again. Returns false once
-    /// the peers are closed.
+    /// Increments and saves the counter periodically. Returns false once the transport is closed.
+    ///
+    /// Returns true if a peer shows that the directory is outdated after all, as when a virtual
+    /// machine is resumed from a snapshot. All peers are then refused, and the process must
+    /// restart.
     pub async fn run(&self) -> bool {
         let rt = &self.peers.rt;
         let mut due = rt.now() + RISE_EVERY;
         let mut had_peers = self.age(|age| age.has_peers());
         while !self.peers.nodes.with(|nodes| nodes.closed) {
             if self.age(|age| age.is_overtaken()) {
-                // Without the file, the same peer says it again.
+                // If this write fails, the same peer reports it again after the restart.
                 let _ = timeout(rt, LAST_WRITE_MAX, self.write(0)).await;
                 return true;
             }
-            let hears_any = self.peers.nodes.with(|nodes| nodes.directories.hears_any());
-            // A single node doesn't count. So its first peer must hear a value that no backup has.
-            let is_due = rt.now() >= due || hears_any && !had_peers;
-            had_peers |= hears_any;
-            // A snapshot that is resumed without a network must not count past what its peers have heard.
-            let rises = is_due && hears_any;
-            let unsaved = self.age(|age| age.unsaved());
-            if rises || unsaved == Unsaved::Now || (is_due && unsaved == Unsaved::Later) {
-                self.write(u64::from(rises)).await;
+            let is_connected = self.peers.nodes.with(|nodes| nodes.directories.hears_any());
+            // A node without peers doesn't increment. So increment at once for the first peer,
+            // which must see a value that no backup has.
+            let is_due = rt.now() >= due || is_connected && !had_peers;
+            had_peers |= is_connected;
+            // A snapshot that is resumed without a network must not count past what its peers have
+            // seen.
+            let increments = is_due && is_connected;
+            let urgency = self.age(|age| age.unsaved());
+            if increments || urgency == Unsaved::Now || (is_due && urgency == Unsaved::Later) {
+                self.write(u64::from(increments)).await;
             }
             if is_due {
                 due = rt.now() + RISE_EVERY;
@@ -123,7 +133,8 @@ impl AgeKeeper {
         false
     }
 
-    /// Counts on a last time, before [`Peers::close`]. So each copy that was made while the node ran is outdated.
+    /// Increments the counter a last time, which outdates every backup made while the node ran.
+    /// Call it before [`Peers::close`].
     pub async fn stop(&self) {
         let rt = &self.peers.rt;
         if self.age(|age| age.has_peers())
@@ -133,25 +144,28 @@ impl AgeKeeper {
         }
     }
 
-    fn age<O>(&self, visit: impl FnOnce(&mut Age) -> O) -> O {
+    /// Calls `visit` with the age state that all cores share.
+    fn age/*>with_tracker*/<O>(&self, visit: impl FnOnce(&mut Age) -> O) -> O {
         let visited = self.peers.age(visit);
-        visited.expect("it is set before a keeper is given out")
+        visited.expect("the age is set at the start of the startup check")
     }
 
-    /// Asks for a connection with each known peer that has not compared, and gives those peers.
-    fn dial(&self) -> Vec<NodeId> {
+    /// Requests a connection to each known peer that has not compared ages yet, and returns those
+    /// peers.
+    fn dial/*>dial_pending_peers*/(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.peers.nodes.with(|nodes| {
-            let placed = nodes.nodes.iter().filter(|(_, node)| node.place.is_some());
-            placed.map(|(id, _)| *id).collect()
+            let located = nodes.nodes.iter().filter(|(_, node)| node.place.is_some());
+            located.map(|(id, _)| *id).collect()
         });
         self.age(|age| nodes.retain(|node| !age.has_compared(*node)));
         nodes.iter().for_each(|node| self.peers.look_for(*node));
         nodes
     }
 
-    /// Without a sound file the counter is 0. That is safe: any peer that remembers more shows the directory outdated.
-    /// But all replicas lose their state by it. So an error that may pass, such as a wrong owner, ends the start instead.
-    async fn read(&self) -> Result<Stored, String> {
+    /// Reads the file. If it is missing or corrupt, the counter is 0. That is safe, because any
+    /// peer that has seen more shows the directory outdated. But all replicas then lose their
+    /// state, so an error that can be fixed, such as a wrong owner, fails the start instead.
+    async fn read/*>load*/(&self) -> Result<Stored, String> {
         let path = self.path.display();
         match self.peers.rt.read_small(&self.path).await {
             Ok(bytes) => Ok(decode(self.peers.me.cluster, &bytes).unwrap_or_else(|| {
@@ -168,15 +182,16 @@ impl AgeKeeper {
         }
     }
 
-    /// Writes the file with a counter that is higher by `rise`, and then tells the peers.
-    async fn write(&self, rise: u64) {
-        let _turn = self.turn.take(1).await;
-        let stored = self.age(|age| age.save(rise));
+    /// Writes the file with the counter raised by `increment`, and then sends the counter to the
+    /// peers.
+    async fn write/*>save*/(&self, increment: u64) {
+        let _guard = self.turn.take(1).await;
+        let stored = self.age(|age| age.save(increment));
         let bytes = encode(self.peers.me.cluster, &stored);
         let written = self.peers.rt.write_small(&self.path, bytes).await;
         let failed_before = self
             .fails
-            .with(|fails| std::mem::replace(fails, written.is_err()));
+            .with(|is_failing| std::mem::replace(is_failing, written.is_err()));
         if let Err(error) = written {
             self.age(Age::not_saved);
             if !failed_before {
@@ -188,9 +203,9 @@ impl AgeKeeper {
             return;
         }
         self.age(|age| age.saved(stored.counter));
-        if rise > 0 {
-            let pulses = self.peers.nodes.with(|nodes| nodes.pulses());
-            pulses.iter().for_each(|(_, pulse)| pulse.beat_now());
+        if increment > 0 {
+            let connections = self.peers.nodes.with(|nodes| nodes.pulses());
+            connections.iter().for_each(|(_, liveness)| liveness.beat_now());
         }
     }
 }

@@ -1,13 +1,13 @@
-//! How a connection between nodes gets its TLS, and what its certificate allows.
+//! Sets up TLS on a connection between nodes, and decides what the peer's certificate permits.
 //!
 //! | the other side has | it may |
 //! |---|---|
-//! | no TLS | do all but send requests, until [`Stage::Require`]; then nothing |
-//! | TLS, and no certificate | send requests: that is how a machine comes with its token |
-//! | a certificate that is not of a node of this authority | nothing: the handshake fails |
-//! | the certificate of a node that is no member yet | also ask and call |
-//! | a member's certificate | also greet, as the node and the data directory that it names |
-//! | that of a member that was removed | only ask, which is how it learns of its removal |
+//! | no TLS | do everything except security requests, until [`Stage::Require`]; then nothing |
+//! | TLS, and no certificate | send security requests, which is how a machine presents its token |
+//! | a certificate that is not a node's of this authority | do nothing: the TLS handshake fails |
+//! | the certificate of a node that is not a member yet | also send queries and announcements |
+//! | a member's certificate | also send a hello, as the node and data directory that it names |
+//! | the certificate of a removed member | only send queries, by which it learns of its removal |
 
 use std::io;
 use std::time::Duration;
@@ -25,67 +25,71 @@ use crate::question::Introduction;
 use crate::refusal::Refusal;
 use crate::secret::Secret;
 
-/// Callers have shorter limits for all that they do with a connection.
-const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
+/// The upper limit for a TLS handshake. Callers set shorter limits on their whole exchange.
+const HANDSHAKE_WAIT/*>TLS_HANDSHAKE_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// By which a node proves that it belongs to its cluster. The secret is checked within TLS too.
+/// The secret and the certificate with which a node proves that it belongs to its cluster. The
+/// secret is checked within TLS too.
 #[derive(Clone, Debug, Default)]
-pub struct Credentials {
+pub struct Credentials/*>PeerCredentials*/ {
     pub secret: Secret,
-    /// None if the node has no certificate.
+    /// The node's TLS state. `None` if it has no certificate.
     pub tls: Option<MutualTls>,
 }
 
 impl Credentials {
-    /// For a connection that this node has made to ask a question.
+    /// Starts TLS on a connection that this node has opened for a query, if the node's stage dials
+    /// with TLS.
     ///
     /// # Errors
-    /// The handshake has failed.
-    pub async fn dial<H: Host, S: Stream>(&self, host: &H, stream: S) -> io::Result<MaybeTls<S>> {
+    /// If the TLS handshake fails.
+    pub async fn dial/*>secure_outgoing*/<H: Host, S: Stream>(&self, host: &H, stream: S) -> io::Result<MaybeTls<S>> {
         match self.tls.as_ref().filter(|tls| tls.stage() >= Stage::Dial) {
             Some(tls) => dial_tls(host, tls.connector(), stream).await,
             None => Ok(MaybeTls::Plain(stream)),
         }
     }
 
-    /// For a connection that somebody has made to this node. Its first byte tells TLS from a head.
+    /// Accepts TLS on an incoming connection, if its first byte starts a TLS handshake.
     ///
     /// # Errors
-    /// The connection has ended, or the handshake has failed.
-    pub async fn accept<H: Host, S: Stream>(&self, host: &H, stream: S) -> io::Result<MaybeTls<S>> {
+    /// If the connection closes, or the TLS handshake fails.
+    pub async fn accept/*>secure_incoming*/<H: Host, S: Stream>(&self, host: &H, stream: S) -> io::Result<MaybeTls<S>> {
         accept(host, self.tls.as_ref(), stream).await
     }
 }
 
-/// `connector` has a configuration of [`corelog_tls::authority::client_config`].
+/// Performs the client's side of a TLS handshake with a node. `connector` must have a configuration
+/// from [`corelog_tls::authority::client_config`].
 ///
 /// # Errors
-/// The handshake has failed.
+/// If the handshake fails.
 pub async fn dial_tls<H: Host, S: Stream>(
     host: &H,
     connector: &Connector,
     stream: S,
 ) -> io::Result<MaybeTls<S>> {
-    // It is neither sent nor checked.
+    // rustls needs a server name, but this one is neither sent nor verified.
     let name = ServerName::from(stream.peer_addr().ip());
     connect(host, connector, name, stream, HANDSHAKE_WAIT).await
 }
 
-/// Why a handshake between nodes has failed, as far as trying again doesn't help.
+/// A cause of a failed TLS handshake between nodes that retrying doesn't fix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HandshakeFailure {
-    /// One side doesn't know the authority of the other one.
-    Foreign,
-    /// The other side has answered, but not with TLS.
-    Plain,
+pub enum HandshakeFailure/*>TlsHandshakeFailure*/ {
+    /// One side doesn't trust the authority of the other.
+    Foreign/*>UnknownAuthority*/,
+    /// The other side has responded, but not with TLS.
+    Plain/*>NotTls*/,
     /// A certificate has expired, or is not valid yet.
-    Clock,
+    Clock/*>OutsideValidity*/,
     /// A certificate of the right authority is not a node's.
-    NoNode,
+    NoNode/*>NotNodeCertificate*/,
 }
 
 impl HandshakeFailure {
-    pub fn of(error: &io::Error) -> Option<Self> {
+    /// Returns the cause of a TLS error. `None` for any other error, which may be temporary.
+    pub fn of/*>classify*/(error: &io::Error) -> Option<Self> {
         use corelog_tls::rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
         Some(match error.get_ref()?.downcast_ref()? {
             Error::InvalidCertificate(Bad::UnknownIssuer)
@@ -102,9 +106,9 @@ impl HandshakeFailure {
     }
 }
 
-/// A few words, with the remedy.
+/// Describes a failed TLS handshake, with the remedy if the cause is known.
 pub fn explain_handshake(error: &io::Error) -> String {
-    let why = match HandshakeFailure::of(error) {
+    let message = match HandshakeFailure::of(error) {
         None => return error.to_string(),
         Some(HandshakeFailure::Foreign) => {
             "the two sides have different authorities. Run `corelog security init` on one machine only, and start \
@@ -116,10 +120,12 @@ pub fn explain_handshake(error: &io::Error) -> String {
         }
         Some(HandshakeFailure::NoNode) => "a certificate is a client's, and not a node's",
     };
-    why.to_owned()
+    message.to_owned()
 }
 
-pub(crate) async fn accept<H: Host, S: Stream>(
+/// Accepts TLS if this node has a certificate and the peer starts a TLS handshake. Otherwise the
+/// connection stays plaintext.
+pub(crate) async fn accept/*>accept_optional_tls*/<H: Host, S: Stream>(
     host: &H,
     tls: Option<&MutualTls>,
     stream: S,
@@ -135,16 +141,18 @@ pub(crate) async fn accept<H: Host, S: Stream>(
     }
 }
 
-/// What a connection has proven of its other end.
+/// The identity of a connection's other end, as far as TLS has verified it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Proven {
-    /// It has no TLS.
-    Nothing,
+pub(crate) enum Proven/*>TlsIdentity*/ {
+    /// The connection has no TLS.
+    Nothing/*>Plaintext*/,
+    /// The holder that the peer's certificate names, or [`Holder::Other`] without a certificate.
     Tls(Holder),
 }
 
 impl Proven {
-    pub(crate) fn by<S: Stream>(stream: &MaybeTls<S>) -> Self {
+    /// Reads the identity from the peer's certificate.
+    pub(crate) fn by/*>from_stream*/<S: Stream>(stream: &MaybeTls<S>) -> Self {
         let leaf = stream.peer_certificates().first();
         if stream.is_tls() {
             Self::Tls(leaf.map_or(Holder::Other, |leaf| Holder::of(leaf)))
@@ -153,8 +161,8 @@ impl Proven {
         }
     }
 
-    /// Whether the connection may start with this head.
-    pub(crate) fn admits(
+    /// Checks that this identity may start a connection with `head`.
+    pub(crate) fn admits/*>authorize*/(
         self,
         tls: Option<&MutualTls>,
         head: &[u8; HEAD_BYTES],
@@ -170,7 +178,8 @@ impl Proven {
         }
     }
 
-    pub(crate) fn meets_stage(self, tls: Option<&MutualTls>) -> Result<(), Refusal> {
+    /// Rejects a plaintext connection once this node requires TLS.
+    pub(crate) fn meets_stage/*>check_stage*/(self, tls: Option<&MutualTls>) -> Result<(), Refusal> {
         if self == Self::Nothing && tls.is_some_and(|tls| tls.stage() == Stage::Require) {
             Err(Refusal::TlsRequired)
         } else {
@@ -178,8 +187,9 @@ impl Proven {
         }
     }
 
-    /// Whether the other end may say this of itself.
-    pub(crate) fn backs_hello(self, hello: &Hello) -> Result<(), Refusal> {
+    /// Checks that the certificate names the same node and incarnation as `hello`. A plaintext
+    /// connection passes.
+    pub(crate) fn backs_hello/*>check_hello*/(self, hello: &Hello) -> Result<(), Refusal> {
         match self {
             Self::Nothing => Ok(()),
             Self::Tls(Holder::Member(member))
@@ -191,11 +201,12 @@ impl Proven {
         }
     }
 
-    /// As [`Proven::backs_hello`]. Only a member answers for a cluster.
-    pub(crate) fn backs_answer(self, says: &Introduction) -> Result<(), Refusal> {
+    /// Checks that a node that claims membership in a cluster has that member's certificate. A
+    /// plaintext connection passes.
+    pub(crate) fn backs_answer/*>check_introduction*/(self, introduction: &Introduction) -> Result<(), Refusal> {
         match self {
-            Self::Tls(Holder::Member(member)) if member.incarnation == says.incarnation => Ok(()),
-            Self::Tls(_) if says.founded.is_some() => Err(Refusal::Certificate),
+            Self::Tls(Holder::Member(member)) if member.incarnation == introduction.incarnation => Ok(()),
+            Self::Tls(_) if introduction.founded.is_some() => Err(Refusal::Certificate),
             _ => Ok(()),
         }
     }

@@ -1,5 +1,5 @@
-//! With which data directory each node takes part. All cores of a node share this, so that one that is out
-//! is out for all of them at the same moment.
+//! Tracks which data directory (incarnation) is valid for each node id. All cores of a node share
+//! this state, so a replaced directory is refused by all of them at the same moment.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,64 +10,69 @@ use corelog_tls::authority::Membership;
 use crate::age::Age;
 use crate::question::{ClusterView, Introduction, MemberInfo};
 
-/// Clones are the same.
+/// The node-wide record of the cluster's members: their valid incarnations, their open connections,
+/// and this node's response to queries. Clones share the state.
 #[derive(Clone, Default)]
-pub struct Directories(Arc<Mutex<State>>);
+pub struct Directories/*>MemberRegistry*/(Arc<Mutex<State>>);
 
+/// The contents of [`Directories`], behind its mutex.
 #[derive(Default)]
-struct State {
+struct State/*>RegistryState*/ {
     nodes: BTreeMap<NodeId, Directory>,
-    /// What questions are answered with.
-    about: Option<Introduction>,
-    callers: Option<Box<Callers>>,
-    /// None until it is read from the disk.
+    /// The response to identity queries. `None` while the node starts.
+    about/*>introduction*/: Option<Introduction>,
+    callers/*>join_handler*/: Option<Box<Callers>>,
+    /// The age counters. `None` until they are read from the disk.
     age: Option<Age>,
-    /// Of the last members that are known to include this node.
+    /// The epoch of the latest membership that is known to include this node.
     members_epoch: Option<u32>,
-    /// The first `next_replica` that was told with that epoch. A restored copy gives out the ids of later members again.
+    /// The first `next_replica` reported in that epoch. Only lower replica ids can count as
+    /// removed, because a restored backup assigns the ids of later members again.
     removed_below: Option<u64>,
 }
 
-/// Hears the name of a node that wants to become a member, again and again until it is one. Gives why it is none
-/// yet, if that is known. It must not block.
-pub type Callers = dyn FnMut(&str) -> Option<String> + Send;
+/// Receives the name of a node that wants to join, repeatedly until that node is a member. Returns
+/// the reason why it is not a member yet, if known. It must not block.
+pub type Callers/*>JoinHandler*/ = dyn FnMut(&str) -> Option<String> + Send;
 
+/// The data directory that currently owns one node id.
 #[derive(Default)]
-struct Directory {
-    /// None if nobody has told it.
+struct Directory/*>RegistryEntry*/ {
+    /// The valid incarnation. `None` until it is reported.
     incarnation: Option<u64>,
-    /// The id in the metadata's group of the member that has this node id. None until the members are told.
+    /// The member's replica id in the metadata group. `None` until the members are reported.
     replica: Option<u64>,
-    /// How many connections of this node's cores with it are up.
-    connections: u32,
+    /// The number of open connections with that node, over all local cores.
+    connections/*>connection_count*/: u32,
 }
 
 impl Directories {
-    /// What this node answers to those that ask who it is. Until then they are told to wait.
-    pub fn introduce(&self, about: Introduction) {
-        self.with(|state| state.about = Some(about));
+    /// Sets this node's response to identity queries. Until then, queries are refused with
+    /// [`crate::Refusal::Starting`].
+    pub fn introduce/*>set_introduction*/(&self, introduction: Introduction) {
+        self.with(|state| state.about = Some(introduction));
     }
 
-    /// These are the members from now on, and the answers name them.
-    pub fn found(&self, founded: ClusterView) {
-        self.admit(&founded.members);
+    /// Replaces the list of members, which responses to queries include from now on.
+    pub fn found/*>set_cluster*/(&self, cluster: ClusterView) {
+        self.admit(&cluster.members);
         self.with(|state| {
             if let Some(age) = &mut state.age {
-                age.set_voters(founded.members.iter().filter(|m| !m.is_learner).count());
+                age.set_voters(cluster.members.iter().filter(|member| !member.is_learner).count());
             }
-            if founded.next_replica > 0 && state.members_epoch.is_some() {
-                state.removed_below.get_or_insert(founded.next_replica);
+            if cluster.next_replica > 0 && state.members_epoch.is_some() {
+                state.removed_below.get_or_insert(cluster.next_replica);
             }
-            if let Some(about) = &mut state.about {
-                about.founded = Some(founded);
+            if let Some(introduction) = &mut state.about {
+                introduction.founded = Some(cluster);
             }
         });
     }
 
-    /// These members have their node ids, unless later ones are known to have them.
-    pub fn admit(&self, members: &[MemberInfo]) {
+    /// Records each member as the owner of its node id, unless a later member is known to own it.
+    pub fn admit/*>admit_members*/(&self, members: &[MemberInfo]) {
         self.with(|state| {
-            for member in members.iter().filter(|m| m.incarnation != 0) {
+            for member in members.iter().filter(|member| member.incarnation != 0) {
                 state
                     .nodes
                     .entry(NodeId(member.node))
@@ -77,7 +82,7 @@ impl Directories {
         });
     }
 
-    /// The metadata has this node among the members of this epoch.
+    /// Records that the metadata lists this node among the members of `epoch`.
     pub fn set_members_epoch(&self, epoch: u32) {
         self.with(|state| {
             if state.members_epoch.replace(epoch) != Some(epoch) {
@@ -86,164 +91,173 @@ impl Directories {
         });
     }
 
-    /// Whether the members that a peer lists have come after this node's. Otherwise the peer may run on a restored copy
-    /// from before this node joined. Earlier versions can't tell, and are believed.
-    pub fn is_succeeded_by(&self, says: &Introduction) -> bool {
-        let Some(history) = says.history else {
+    /// Returns whether a peer's member list is at least as recent as this node's. Otherwise the
+    /// peer may run on a backup from before this node joined. Earlier versions send no history, and
+    /// are trusted.
+    pub fn is_succeeded_by/*>is_peer_membership_current*/(&self, peer: &Introduction) -> bool {
+        let Some(history) = peer.history else {
             return true;
         };
         self.with(|state| {
             // A node keeps a replica during the first steps of the change that removes it.
             let is_later = state
                 .members_epoch
-                .is_some_and(|own| history.members_epoch >= own.max(1));
+                .is_some_and(|local_epoch| history.members_epoch >= local_epoch.max(1));
             is_later
                 && state
                     .age
                     .as_ref()
-                    .is_some_and(|age| !age.outdates(says.incarnation, history))
+                    .is_some_and(|age| !age.outdates(peer.incarnation, history))
         })
     }
 
-    /// The members that the answers name.
+    /// Returns the members that this node lists in its responses.
     pub fn members(&self) -> Vec<MemberInfo> {
         self.with(|state| {
-            let founded = state.about.as_ref()?.founded.as_ref()?;
-            Some(founded.members.clone())
+            let cluster = state.about.as_ref()?.founded.as_ref()?;
+            Some(cluster.members.clone())
         })
         .unwrap_or_default()
     }
 
-    /// Who hears those that want to become members. Until then nobody does.
-    pub fn attend(&self, callers: impl FnMut(&str) -> Option<String> + Send + 'static) {
-        self.with(|state| state.callers = Some(Box::new(callers)));
+    /// Sets the handler for nodes that want to join. Until then, their announcements have no
+    /// effect.
+    pub fn attend/*>set_join_handler*/(&self, handler: impl FnMut(&str) -> Option<String> + Send + 'static) {
+        self.with(|state| state.callers = Some(Box::new(handler)));
     }
 
-    pub(crate) fn call(&self, name: &str) -> Option<String> {
+    /// Passes the name of a joining node to the handler. Returns why it is not a member yet, if
+    /// known.
+    pub(crate) fn call/*>handle_announcement*/(&self, name: &str) -> Option<String> {
         self.with(|state| match &mut state.callers {
-            Some(callers) => callers(name),
+            Some(handler) => handler(name),
             None => Some("it is starting".into()),
         })
     }
 
-    /// The answer to a question. A member of a cluster says whom it hears at the moment.
-    pub(crate) fn about(&self) -> Option<Introduction> {
+    /// Builds the response to an identity query. A member includes the nodes that are connected
+    /// right now. `None` while the node starts.
+    pub(crate) fn about/*>introduction*/(&self) -> Option<Introduction> {
         self.with(|state| {
-            let mut about = state.about.clone()?;
-            about.history = state
+            let mut introduction = state.about.clone()?;
+            introduction.history = state
                 .age
                 .as_ref()
                 .zip(state.members_epoch)
                 .map(|(age, epoch)| age.history(epoch));
-            if about.founded.is_some() {
-                let heard = state.nodes.iter().filter(|(_, d)| d.connections > 0);
-                about.hears = Some(heard.map(|(node, _)| node.0).collect());
+            if introduction.founded.is_some() {
+                let connected = state.nodes.iter().filter(|(_, entry)| entry.connections > 0);
+                introduction.hears = Some(connected.map(|(node, _)| node.0).collect());
             }
-            Some(about)
+            Some(introduction)
         })
     }
 
-    /// Whether a core of this node has a connection with this one.
-    pub fn is_heard(&self, node: NodeId) -> bool {
-        self.with(|state| state.nodes.get(&node).is_some_and(|d| d.connections > 0))
+    /// Returns whether any local core has a connection with `node`.
+    pub fn is_heard/*>is_connected*/(&self, node: NodeId) -> bool {
+        self.with(|state| state.nodes.get(&node).is_some_and(|entry| entry.connections > 0))
     }
 
-    /// From now on the node takes part with this directory, which took the place of the known one. False,
-    /// and nothing changes, while the known one is still heard.
+    /// Makes `incarnation` the valid data directory of `node`. Returns false and changes nothing
+    /// while the previous one is still connected, or if a later one is known.
     #[must_use]
-    pub fn replace(&self, node: NodeId, incarnation: u64) -> bool {
+    pub fn replace/*>replace_incarnation*/(&self, node: NodeId, incarnation: u64) -> bool {
         self.with(|state| {
-            let directory = state.nodes.entry(node).or_default();
-            if directory.connections == 0 {
-                directory.know(incarnation);
+            let entry = state.nodes.entry(node).or_default();
+            if entry.connections == 0 {
+                entry.know(incarnation);
             }
-            directory.incarnation == Some(incarnation)
+            entry.incarnation == Some(incarnation)
         })
     }
 
-    /// A core's metadata says with which directory a node takes part. Gives the one that counts.
+    /// Records the incarnation that a core's metadata has for `node`, and returns the valid one.
     ///
-    /// Metadata that is replayed may name an earlier member with this node id, whose incarnation is any number. So of a
-    /// known member, only the very next directory is believed.
-    pub fn know(&self, node: NodeId, incarnation: u64) -> u64 {
+    /// Replayed metadata may name an earlier member with this node id, whose incarnation is an
+    /// unrelated number. So for a known member, only the direct successor is accepted.
+    pub fn know/*>update_incarnation*/(&self, node: NodeId, incarnation: u64) -> u64 {
         self.with(|state| {
-            let directory = state.nodes.entry(node).or_default();
+            let entry = state.nodes.entry(node).or_default();
             let is_next =
-                |known| succeeds(incarnation, known) && !succeeds(incarnation, successor(known, 0));
-            match directory.replica.and(directory.incarnation) {
-                Some(known) if !is_next(known) => known,
-                _ => directory.know(incarnation),
+                |current| succeeds(incarnation, current) && !succeeds(incarnation, successor(current, 0));
+            match entry.replica.and(entry.incarnation) {
+                Some(current) if !is_next(current) => current,
+                _ => entry.know(incarnation),
             }
         })
     }
 
-    /// False for a member that this node has not heard of yet: the id of its replica was not given out then.
-    pub fn has_removed(&self, member: Membership) -> bool {
+    /// Returns whether `member` was removed from the cluster. It is false for a member that joined
+    /// later than this node's view, because its replica id is not assigned there yet.
+    pub fn has_removed/*>is_removed*/(&self, member: Membership) -> bool {
         self.with(|state| {
-            let founded = state
+            let cluster = state
                 .about
                 .as_ref()
-                .and_then(|about| about.founded.as_ref());
-            founded.is_some_and(|founded| {
-                let is_listed = founded.members.iter().any(|one| one.node == member.node.0);
+                .and_then(|introduction| introduction.founded.as_ref());
+            cluster.is_some_and(|cluster| {
+                let is_listed = cluster.members.iter().any(|listed| listed.node == member.node.0);
                 !is_listed
-                    && member.replica < state.removed_below.unwrap_or(founded.next_replica)
+                    && member.replica < state.removed_below.unwrap_or(cluster.next_replica)
                     && state.members_epoch != Some(0)
             })
         })
     }
 
+    /// Returns the valid incarnation of `node`, if known.
     pub(crate) fn incarnation(&self, node: NodeId) -> Option<u64> {
         self.with(|state| state.nodes.get(&node)?.incarnation)
     }
 
-    /// A connection is up. False, and nothing changes, if the directory's place was taken since the greeting.
+    /// Counts a new connection. Returns false and changes nothing if the incarnation was replaced
+    /// since the handshake.
     #[must_use]
-    pub(crate) fn rise(&self, node: NodeId, incarnation: u64) -> bool {
+    pub(crate) fn rise/*>add_connection*/(&self, node: NodeId, incarnation: u64) -> bool {
         self.with(|state| {
-            let directory = state.nodes.entry(node).or_default();
-            let is_known = directory
+            let entry = state.nodes.entry(node).or_default();
+            let is_valid = entry
                 .incarnation
-                .is_none_or(|known| known == incarnation);
-            directory.connections += u32::from(is_known);
-            is_known
+                .is_none_or(|current| current == incarnation);
+            entry.connections += u32::from(is_valid);
+            is_valid
         })
     }
 
-    /// A connection has ended.
-    pub(crate) fn fall(&self, node: NodeId) {
+    /// Stops counting a connection that has closed.
+    pub(crate) fn fall/*>remove_connection*/(&self, node: NodeId) {
         self.with(|state| {
-            let directory = state.nodes.get_mut(&node);
-            let directory = directory.expect("it was up");
-            directory.connections -= 1;
-            if let (0, Some(age)) = (directory.connections, &mut state.age) {
+            let entry = state.nodes.get_mut(&node);
+            let entry = entry.expect("a closed connection was counted when it opened");
+            entry.connections -= 1;
+            if let (0, Some(age)) = (entry.connections, &mut state.age) {
                 age.lose_peer();
             }
         });
     }
 
-    /// Whether a core of this node has a connection with any other node.
-    pub(crate) fn hears_any(&self) -> bool {
-        self.with(|state| state.nodes.values().any(|d| d.connections > 0))
+    /// Returns whether any local core has a connection with any other node.
+    pub(crate) fn hears_any/*>has_connections*/(&self) -> bool {
+        self.with(|state| state.nodes.values().any(|entry| entry.connections > 0))
     }
 
     pub(crate) fn set_age(&self, age: Age) {
         self.with(|state| state.age = Some(age));
     }
 
-    /// None until the age of this node's own directory is known.
-    pub(crate) fn age<O>(&self, visit: impl FnOnce(&mut Age) -> O) -> Option<O> {
+    /// Calls `visit` with the age counters. `None` until they are loaded.
+    pub(crate) fn age/*>with_age*/<O>(&self, visit: impl FnOnce(&mut Age) -> O) -> Option<O> {
         self.with(|state| state.age.as_mut().map(visit))
     }
 
-    fn with<O>(&self, look: impl FnOnce(&mut State) -> O) -> O {
-        look(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<O>(&self, visit: impl FnOnce(&mut State) -> O) -> O {
+        visit(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Directory {
-    /// Nothing follows from the directory of another member that had this node id.
-    fn belongs_to(&mut self, member: &MemberInfo) {
+    /// Makes `member` the owner of this node id, unless a later member owns it. The incarnation of
+    /// a previous owner is discarded, because the two are unrelated.
+    fn belongs_to/*>assign_to*/(&mut self, member: &MemberInfo) {
         if Some(member.replica) < self.replica {
             return;
         }
@@ -253,11 +267,12 @@ impl Directory {
         self.know(member.incarnation);
     }
 
-    /// Nobody's old news brings back a directory whose place was taken.
-    fn know(&mut self, incarnation: u64) -> u64 {
+    /// Stores `incarnation` unless a successor of it is known, and returns the valid one. So a
+    /// stale update never brings back a replaced directory.
+    fn know/*>advance_incarnation*/(&mut self, incarnation: u64) -> u64 {
         let later = self
             .incarnation
-            .filter(|known| succeeds(*known, incarnation));
+            .filter(|current| succeeds(*current, incarnation));
         *self.incarnation.insert(later.unwrap_or(incarnation))
     }
 }
@@ -272,29 +287,29 @@ mod tests {
     fn a_directory_is_replaced_once_it_is_silent_and_never_comes_back() {
         let old = 7;
         let new = successor(7, 1);
-        let all = Directories::default();
+        let registry = Directories::default();
         // Another core shares them.
-        let core = all.clone();
+        let core = registry.clone();
         assert_eq!(core.know(NODE, old), old);
         assert!(core.rise(NODE, old) && core.rise(NODE, old));
         core.fall(NODE);
-        assert!(all.is_heard(NODE) && !all.replace(NODE, new));
+        assert!(registry.is_heard(NODE) && !registry.replace(NODE, new));
         assert_eq!(core.incarnation(NODE), Some(old));
         core.fall(NODE);
-        assert!(!all.is_heard(NODE) && all.replace(NODE, new));
+        assert!(!registry.is_heard(NODE) && registry.replace(NODE, new));
         assert!(!core.rise(NODE, old), "it was greeted just before");
         assert_eq!(
             core.know(NODE, old),
             new,
-            "the metadata has not heard of it yet"
+            "the metadata doesn't have it yet"
         );
-        assert!(!all.replace(NODE, old));
-        assert!(core.rise(NODE, new) && all.replace(NODE, new));
+        assert!(!registry.replace(NODE, old));
+        assert!(core.rise(NODE, new) && registry.replace(NODE, new));
     }
 
     #[test]
     fn a_replay_brings_back_no_earlier_owner_of_a_node_id() {
-        let all = Directories::default();
+        let registry = Directories::default();
         // The numbers of the earlier owners look like later ones.
         let owners = [300 << 48, 200 << 48, 7];
         for (replica, incarnation) in (1..).zip(owners).chain([(2, owners[1])]) {
@@ -306,28 +321,28 @@ mod tests {
                 is_learner: false,
                 is_new: false,
             };
-            all.found(ClusterView {
+            registry.found(ClusterView {
                 cluster: [1; 16],
                 members: vec![member],
                 next_replica: 0,
             });
         }
-        assert_eq!(owners.map(|owner| all.know(NODE, owner)), [7; 3]);
-        assert!(all.rise(NODE, 7) && !all.rise(NODE, owners[1]));
-        assert_eq!(all.know(NODE, successor(7, 1)), successor(7, 1));
+        assert_eq!(owners.map(|owner| registry.know(NODE, owner)), [7; 3]);
+        assert!(registry.rise(NODE, 7) && !registry.rise(NODE, owners[1]));
+        assert_eq!(registry.know(NODE, successor(7, 1)), successor(7, 1));
     }
 
     #[test]
-    fn a_member_says_whom_it_hears() {
-        let all = Directories::default();
-        assert_eq!(all.about(), None);
-        let about = r#"{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{"start":1,"end":1},
+    fn a_member_says_whom_it_hears/*>a_member_reports_which_nodes_are_connected*/() {
+        let registry = Directories::default();
+        assert_eq!(registry.about(), None);
+        let introduction = r#"{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{"start":1,"end":1},
             "founded":{"cluster":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1],"members":[]}}"#;
-        let about: Introduction = serde_json::from_str(about).unwrap();
-        assert_eq!(about.hears, None);
-        all.introduce(about);
-        assert!(all.rise(NODE, 7) && all.rise(NodeId(4), 7));
-        all.fall(NodeId(4));
-        assert_eq!(all.about().unwrap().hears, Some(vec![3]));
+        let introduction: Introduction = serde_json::from_str(introduction).unwrap();
+        assert_eq!(introduction.hears, None);
+        registry.introduce(introduction);
+        assert!(registry.rise(NODE, 7) && registry.rise(NodeId(4), 7));
+        registry.fall(NodeId(4));
+        assert_eq!(registry.about().unwrap().hears, Some(vec![3]));
     }
 }

@@ -1,4 +1,4 @@
-//! The greeting over a socket, from both sides. See [`crate::hello`] for what is said.
+//! Runs both sides of the peer handshake over a socket. [`crate::hello`] describes the messages.
 
 use std::io;
 use std::time::Duration;
@@ -20,13 +20,14 @@ use crate::receiver::Lane;
 use crate::refusal::Refusal;
 use crate::request;
 
-/// How long a greeting may take: a stranger who is slow, or silent, is closed.
-pub(crate) const GREET_WAIT: Duration = Duration::from_secs(2);
+/// How long a handshake may take. A slower connection is closed.
+pub(crate) const GREET_WAIT/*>HANDSHAKE_TIMEOUT*/: Duration = Duration::from_secs(2);
 
-/// Why a connection did not come to be.
+/// The reason why a connection with a peer was not established.
 #[derive(Debug)]
-pub(crate) enum Failed {
-    /// By either side; the other one was told. The node is who the other side says it is.
+pub(crate) enum Failed/*>PeerConnectError*/ {
+    /// One side has refused, and notified the other. The id is the peer's claimed or expected node
+    /// id.
     Refused(Option<NodeId>, Refusal),
     Io(io::Error),
 }
@@ -37,14 +38,16 @@ impl From<io::Error> for Failed {
     }
 }
 
-pub(crate) async fn receive<S: Stream>(stream: &S) -> io::Result<[u8; HEAD_BYTES]> {
+/// Reads the 64-byte head that starts each handshake message.
+pub(crate) async fn receive/*>read_head*/<S: Stream>(stream: &S) -> io::Result<[u8; HEAD_BYTES]> {
     let mut head = [0; HEAD_BYTES];
     fill(stream, &mut head).await?;
     Ok(head)
 }
 
-/// Reads so much and not one byte more: what follows belongs to frames.
-pub(crate) async fn fill<S: Stream>(stream: &S, bytes: &mut [u8]) -> io::Result<()> {
+/// Fills `bytes` from the stream. It reads no further, because the following bytes belong to
+/// frames.
+pub(crate) async fn fill/*>read_exact*/<S: Stream>(stream: &S, bytes: &mut [u8]) -> io::Result<()> {
     let mut count = 0;
     while count < bytes.len() {
         let missing = bytes.len() - count;
@@ -59,39 +62,41 @@ pub(crate) async fn fill<S: Stream>(stream: &S, bytes: &mut [u8]) -> io::Result<
     Ok(())
 }
 
-async fn send<S: Stream>(stream: &S, head: [u8; HEAD_BYTES]) -> io::Result<()> {
+async fn send/*>send_head*/<S: Stream>(stream: &S, head: [u8; HEAD_BYTES]) -> io::Result<()> {
     stream.send(vec![Bytes::copy_from_slice(&head)]).await
 }
 
-async fn refuse<S: Stream>(stream: &S, node: Option<NodeId>, why: Refusal) -> Failed {
-    // The reason for the refusal matters more than whether the peer hears it.
-    let _ = send(stream, why.encode()).await;
-    Failed::Refused(node, why)
+/// Notifies the peer of a refusal, and returns the refusal as an error.
+async fn refuse/*>send_refusal*/<S: Stream>(stream: &S, node: Option<NodeId>, refusal: Refusal) -> Failed {
+    // The caller needs the reason for the refusal, even if the send fails.
+    let _ = send(stream, refusal.encode()).await;
+    Failed::Refused(node, refusal)
 }
 
 impl Inner {
-    /// Nobody without the secret can tell the next one from earlier ones.
-    fn nonce(&self) -> [u8; 16] {
+    /// Returns a nonce that can't be predicted from earlier ones without the secret.
+    fn nonce/*>generate_nonce*/(&self) -> [u8; 16] {
         let random = [
             self.rt.random().to_le_bytes(),
             self.rt.random().to_le_bytes(),
         ];
-        let sum = self.me.secret.prove(&[b"nonce", &random[0], &random[1]]);
+        let mac = self.me.secret.prove(&[b"nonce", &random[0], &random[1]]);
         let mut nonce = [0; 16];
-        nonce.copy_from_slice(&sum[..16]);
+        nonce.copy_from_slice(&mac[..16]);
         nonce
     }
 
-    fn judge(&self, hello: &Hello, expected: Option<(NodeId, CoreId)>) -> Result<(), Refusal> {
-        let known = self
+    /// Checks a peer's hello against this node, and against the peer's valid incarnation.
+    fn judge/*>validate_hello*/(&self, hello: &Hello, expected: Option<(NodeId, CoreId)>) -> Result<(), Refusal> {
+        let incarnation = self
             .nodes
             .with(|nodes| nodes.directories.incarnation(hello.node));
-        hello.judge(&self.me, expected, known)
+        hello.judge(&self.me, expected, incarnation)
     }
 
-    /// Whether this node still talks to who has proven so much.
-    fn tolerates(&self, proven: Proven) -> Result<(), Refusal> {
-        match proven {
+    /// Rejects a member that was removed, and a plaintext connection once TLS is required.
+    fn tolerates/*>check_still_allowed*/(&self, identity: Proven) -> Result<(), Refusal> {
+        match identity {
             Proven::Tls(Holder::Member(member))
                 if self
                     .nodes
@@ -99,30 +104,32 @@ impl Inner {
             {
                 Err(Refusal::Removed)
             }
-            _ => proven.meets_stage(self.tls.get()),
+            _ => identity.meets_stage(self.tls.get()),
         }
     }
 
-    /// Returns once an open connection would be refused: its node was removed, or this one has come to require TLS.
-    pub(crate) async fn until_refused(&self, stream: &MaybeTls<TcpStream>) {
+    /// Returns once an open connection is no longer allowed: its node was removed, or this node now
+    /// requires TLS.
+    pub(crate) async fn until_refused/*>wait_until_revoked*/(&self, stream: &MaybeTls<TcpStream>) {
         if self.tls.get().is_none() {
             return std::future::pending().await;
         }
-        let proven = Proven::by(stream);
-        while self.tolerates(proven).is_ok() {
+        let identity = Proven::by(stream);
+        while self.tolerates(identity).is_ok() {
             self.rt.sleep(SWEEP).await;
         }
     }
 
-    /// This side's proof for the core that has said `hello`.
-    fn prove(&self, greeting: &Greeting, side: Side, hello: &Hello) -> [u8; HEAD_BYTES] {
-        let mut proof = greeting.prove(&self.me.secret, side);
+    /// Builds this side's proof of the secret, with the age claim for the sender of `hello`.
+    fn prove/*>build_proof*/(&self, transcript: &Greeting, side: Side, hello: &Hello) -> [u8; HEAD_BYTES] {
+        let mut proof = transcript.prove(&self.me.secret, side);
         self.age(|age| age.claim(hello).write(&mut proof));
         proof
     }
 
-    /// Compares the ages in a proof that was checked. No frame travels if that shows the running replicas outdated.
-    fn compare(&self, side: Side, hello: &Hello, proof: &[u8; HEAD_BYTES]) -> Result<(), Refusal> {
+    /// Compares the age counters in a verified proof. Refuses the connection if the replicas that
+    /// run here turn out to be outdated.
+    fn compare/*>compare_ages*/(&self, side: Side, hello: &Hello, proof: &[u8; HEAD_BYTES]) -> Result<(), Refusal> {
         let claim = Claim::read(proof)?;
         self.age(|age| age.compare(hello, claim, side));
         if self.is_overtaken() {
@@ -132,118 +139,122 @@ impl Inner {
         }
     }
 
-    /// The answer to a node that wants to become a member. What becomes of that, it is told when it calls again.
-    async fn hear(
+    /// Reads the name of a node that wants to join, and returns the encoded response. The node
+    /// learns the outcome of its admission from a later announcement.
+    async fn hear/*>handle_announcement*/(
         &self,
         stream: &MaybeTls<TcpStream>,
         head: &[u8; HEAD_BYTES],
-        mut about: Introduction,
+        mut introduction: Introduction,
     ) -> io::Result<Result<Vec<u8>, Refusal>> {
         let mut name = match name_bytes(head) {
             Ok(length) => vec![0; length],
-            Err(why) => return Ok(Err(why)),
+            Err(refusal) => return Ok(Err(refusal)),
         };
         fill(stream, &mut name).await?;
         Ok(caller(head, &name, &self.me.secret).map(|name| {
-            about.refuses = self.nodes.with(|nodes| nodes.directories.call(name));
-            reply(head, &self.me.secret, &about)
+            introduction.refuses = self.nodes.with(|nodes| nodes.directories.call(name));
+            reply(head, &self.me.secret, &introduction)
         }))
     }
 
-    /// This core has connected and expects a certain other one.
-    pub(crate) async fn greet(
+    /// Runs the connecting side of the handshake with the `expected` core, and returns its hello.
+    pub(crate) async fn greet/*>handshake_outgoing*/(
         &self,
         stream: &MaybeTls<TcpStream>,
         expected: (NodeId, CoreId),
-        lane: Lane,
+        class: Lane,
     ) -> Result<Hello, Failed> {
-        let mine = Hello::of(&self.me, lane).encode(self.nonce());
-        send(stream, mine).await?;
-        let theirs = receive(stream).await?;
+        let sent = Hello::of(&self.me, class).encode(self.nonce());
+        send(stream, sent).await?;
+        let received = receive(stream).await?;
         let node = Some(expected.0);
-        if Kind::of(&theirs) == Some(Kind::Refusal) {
-            return Err(Failed::Refused(node, Refusal::decode(&theirs)));
+        if Kind::of(&received) == Some(Kind::Refusal) {
+            return Err(Failed::Refused(node, Refusal::decode(&received)));
         }
-        let Some(hello) = Hello::decode(&theirs) else {
+        let Some(hello) = Hello::decode(&received) else {
             return Err(Failed::Refused(node, Refusal::Stranger));
         };
-        let proven = Proven::by(stream);
-        let judged = self.judge(&hello, Some(expected));
-        let judged = judged.and_then(|()| proven.backs_hello(&hello));
-        if let Err(why) = judged.and_then(|()| self.tolerates(proven)) {
-            return Err(refuse(stream, node, why).await);
+        let identity = Proven::by(stream);
+        let validated = self.judge(&hello, Some(expected));
+        let validated = validated.and_then(|()| identity.backs_hello(&hello));
+        if let Err(refusal) = validated.and_then(|()| self.tolerates(identity)) {
+            return Err(refuse(stream, node, refusal).await);
         }
-        let greeting = Greeting {
-            hellos: [mine, theirs],
+        let transcript = Greeting {
+            hellos: [sent, received],
         };
-        send(stream, self.prove(&greeting, Side::Connects, &hello)).await?;
+        send(stream, self.prove(&transcript, Side::Connects, &hello)).await?;
         let proof = receive(stream).await?;
-        let proven = greeting.check(&self.me.secret, Side::Listens, &proof);
-        let proven = proven.and_then(|()| self.compare(Side::Listens, &hello, &proof));
-        proven.map_err(|why| Failed::Refused(node, why))?;
+        let verified = transcript.check(&self.me.secret, Side::Listens, &proof);
+        let verified = verified.and_then(|()| self.compare(Side::Listens, &hello, &proof));
+        verified.map_err(|refusal| Failed::Refused(node, refusal))?;
         Ok(hello)
     }
 
-    /// Somebody has connected. Returns who it is, and what is sent to them once they are let in;
-    /// none if it was only a question.
-    pub(crate) async fn welcome(
+    /// Runs the accepting side of the handshake. Returns the peer's hello, and the proof to send
+    /// once the connection is registered. `None` if the peer only sent a query or request, which
+    /// has been served.
+    pub(crate) async fn welcome/*>handshake_incoming*/(
         &self,
         stream: &MaybeTls<TcpStream>,
     ) -> Result<Option<(Hello, [u8; HEAD_BYTES])>, Failed> {
-        let theirs = receive(stream).await?;
+        let received = receive(stream).await?;
         let tls = self.tls.get();
-        let certified = Proven::by(stream);
-        let admitted = certified
-            .admits(tls, &theirs)
-            .and_then(|()| match Kind::of(&theirs) {
+        let identity = Proven::by(stream);
+        let admitted = identity
+            .admits(tls, &received)
+            .and_then(|()| match Kind::of(&received) {
+                // A removed node may still query, which is how it learns of its removal.
                 Some(Kind::Question) => Ok(()),
-                _ => self.tolerates(certified),
+                _ => self.tolerates(identity),
             });
-        if let Err(why) = admitted {
-            return Err(refuse(stream, None, why).await);
+        if let Err(refusal) = admitted {
+            return Err(refuse(stream, None, refusal).await);
         }
-        let Some(hello) = Hello::decode(&theirs) else {
-            let about = self.nodes.with(|nodes| nodes.directories.about());
-            let answer = match (Kind::of(&theirs), about) {
-                (Some(Kind::Question), Some(about)) => answer(&theirs, &self.me.secret, &about),
-                (Some(Kind::Call), Some(about)) => self.hear(stream, &theirs, about).await?,
+        let Some(hello) = Hello::decode(&received) else {
+            let introduction = self.nodes.with(|nodes| nodes.directories.about());
+            let response = match (Kind::of(&received), introduction) {
+                (Some(Kind::Question), Some(introduction)) => answer(&received, &self.me.secret, &introduction),
+                (Some(Kind::Call), Some(introduction)) => self.hear(stream, &received, introduction).await?,
                 (Some(Kind::Question | Kind::Call), None) => Err(Refusal::Starting),
                 (Some(Kind::Request), _) => {
-                    request::reply(stream, (tls, certified), &theirs).await?
+                    request::reply(stream, tls, identity, &received).await?
                 }
                 _ => Err(Refusal::Stranger),
             };
-            return match answer {
-                Ok(answer) => {
-                    stream.send(vec![answer.into()]).await?;
+            return match response {
+                Ok(response) => {
+                    stream.send(vec![response.into()]).await?;
                     Ok(None)
                 }
-                Err(why) => Err(refuse(stream, None, why).await),
+                Err(refusal) => Err(refuse(stream, None, refusal).await),
             };
         };
         let node = Some(hello.node);
-        if let Err(why) = certified.backs_hello(&hello) {
-            return Err(refuse(stream, node, why).await);
+        if let Err(refusal) = identity.backs_hello(&hello) {
+            return Err(refuse(stream, node, refusal).await);
         }
-        // A node that starts goes through the greeting once it knows its age: all nodes may be waiting to compare.
+        // A starting node runs the handshake as soon as it has loaded its age, because all nodes
+        // may be waiting to compare.
         if self.receiver().is_none() && self.age(|_| ()).is_none() {
             return Err(refuse(stream, node, Refusal::Starting).await);
         }
-        let mine = Hello::of(&self.me, hello.lane).encode(self.nonce());
-        send(stream, mine).await?;
-        let greeting = Greeting {
-            hellos: [theirs, mine],
+        let sent = Hello::of(&self.me, hello.lane).encode(self.nonce());
+        send(stream, sent).await?;
+        let transcript = Greeting {
+            hellos: [received, sent],
         };
         let proof = receive(stream).await?;
-        let proven = greeting.check(&self.me.secret, Side::Connects, &proof);
-        let welcome = proven
+        let verified = transcript.check(&self.me.secret, Side::Connects, &proof);
+        let accepted = verified
             .and_then(|()| self.judge(&hello, None))
             .and_then(|()| self.compare(Side::Connects, &hello, &proof))
             .and_then(|()| self.receiver().map(drop).ok_or(Refusal::Starting));
-        if let Err(why) = welcome {
-            return Err(refuse(stream, node, why).await);
+        if let Err(refusal) = accepted {
+            return Err(refuse(stream, node, refusal).await);
         }
-        let proof = self.prove(&greeting, Side::Listens, &hello);
+        let proof = self.prove(&transcript, Side::Listens, &hello);
         Ok(Some((hello, proof)))
     }
 }

@@ -1,34 +1,42 @@
-//! The first bytes of a connection. Until both sides have proven that they know the secret, all
-//! that they say comes in *heads* of 64 bytes, so a stranger takes no more memory than that.
+//! The first bytes of a connection. Until both sides have proven that they know the secret, each
+//! message is a *head* of 64 bytes. So an unauthenticated peer occupies no more memory than that.
 //!
 //! | bytes | head |
 //! |---|---|
 //! | 7 | `corelog` |
-//! | 1 | its kind: `?` question, `+` call, `=` answer, `!` refusal, `>` hello, `#` proof, `*` request |
-//! | 56 | as the kind has it; what it does not name is 0 |
+//! | 1 | the [`Kind`] |
+//! | 56 | depends on the kind; unused bytes are 0 |
 //!
-//! This layout never changes: nodes of any two versions can tell each other why they do not match.
+//! This layout never changes, so nodes of any two versions can report why they don't match.
 
+/// The size of the fixed part of each handshake message, query and request.
 pub const HEAD_BYTES: usize = 64;
 
 const MAGIC: &[u8; 7] = b"corelog";
 
-/// The number of a kind is its eighth byte.
+/// The type of a message at the start of a connection. Its value is the eighth byte of the head.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub(crate) enum Kind {
-    Question = b'?',
-    Call = b'+',
-    Answer = b'=',
+pub(crate) enum Kind/*>HeadKind*/ {
+    /// Requests the node's introduction.
+    Question/*>Query*/ = b'?',
+    /// A query that also carries the sender's name.
+    Call/*>Announcement*/ = b'+',
+    /// The introduction, in response to a query or an announcement.
+    Answer/*>QueryResponse*/ = b'=',
+    /// The reason why the connection is about to be closed.
     Refusal = b'!',
+    /// A core's identity, which starts the handshake.
     Hello = b'>',
+    /// The proof that the sender knows the cluster's secret.
     Proof = b'#',
+    /// A security request, or the reply to one.
     Request = b'*',
 }
 
 impl Kind {
-    /// None if no node has sent this.
-    pub(crate) fn of(head: &[u8; HEAD_BYTES]) -> Option<Self> {
+    /// Returns the kind of a head, or `None` if the bytes are not from a corelog node.
+    pub(crate) fn of/*>from_head*/(head: &[u8; HEAD_BYTES]) -> Option<Self> {
         let kinds = [
             Self::Question,
             Self::Call,
@@ -38,12 +46,12 @@ impl Kind {
             Self::Proof,
             Self::Request,
         ];
-        let mut known = kinds.into_iter();
-        known.find(|kind| head[..7] == *MAGIC && head[7] == *kind as u8)
+        let mut candidates = kinds.into_iter();
+        candidates.find(|kind| head[..7] == *MAGIC && head[7] == *kind as u8)
     }
 
-    /// A head of this kind, with zeros for the rest.
-    pub(crate) fn head(self) -> [u8; HEAD_BYTES] {
+    /// Returns a head of this kind whose other fields are zero.
+    pub(crate) fn head/*>new_head*/(self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
         head[..7].copy_from_slice(MAGIC);
         head[7] = self as u8;
@@ -51,10 +59,10 @@ impl Kind {
     }
 }
 
-/// The bytes of a field, which lies within the head.
-pub(crate) fn field<const N: usize>(head: &[u8; HEAD_BYTES], at: usize) -> [u8; N] {
+/// Copies `N` bytes at `position` out of a head. They must lie within it.
+pub(crate) fn field/*>read_field*/<const N: usize>(head: &[u8; HEAD_BYTES], position: usize) -> [u8; N] {
     let mut field = [0; N];
-    field.copy_from_slice(&head[at..at + N]);
+    field.copy_from_slice(&head[position..position + N]);
     field
 }
 
@@ -63,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_tells_its_kind() {
+    fn a_head_tells_its_kind/*>a_head_identifies_its_kind*/() {
         assert_eq!(&Kind::Hello.head()[..9], b"corelog>\0");
         assert_eq!(Kind::of(&Kind::Refusal.head()), Some(Kind::Refusal));
         assert_eq!(Kind::of(&[0; HEAD_BYTES]), None);

@@ -1,12 +1,12 @@
-//! How two cores greet each other, before the first frame.
+//! The messages of the handshake between two cores, which precedes the first frame.
 //!
-//! 1. The core that connects sends its *hello*, and the other one answers with its own.
-//! 2. Each side judges the other's hello. If it does not match, it sends a refusal and closes.
-//! 3. The core that connects sends its *proof*: the HMAC-SHA256 of `#`, both hellos in the order in
-//!    which they were sent, with the secret as the key. The other one answers with the same of `=`.
+//! 1. The connecting core sends its *hello*, and the listening core responds with its own.
+//! 2. Each side validates the other's hello. On a mismatch, it sends a refusal and closes.
+//! 3. The connecting core sends its *proof*: the HMAC-SHA256 of `#` and both hellos, in the order
+//!    sent, with the secret as the key. The listening core responds likewise, with `=`.
 //!
-//! So whoever listens proves nothing to a stranger, and each proof is made of a nonce of the side that
-//! checks it: a proof that was overheard is worth nothing later.
+//! So the listener proves nothing to an unauthenticated peer. Each proof covers a nonce of the side
+//! that verifies it, so a recorded proof can't be replayed.
 //!
 //! | bytes | hello (little-endian) |
 //! |---|---|
@@ -15,12 +15,12 @@
 //! | 4, 8 | node id, incarnation |
 //! | 2, 2 | core, number of cores |
 //! | 2, 2 | lowest and highest version |
-//! | 1 | lane: 0 urgent, 1 bulk |
-//! | 3 | process; 0 from nodes that don't tell it |
+//! | 1 | traffic class: 0 urgent, 1 bulk |
+//! | 3 | process id; 0 from nodes that don't send it |
 //! | 16 | nonce |
 //!
-//! A proof is a head whose last 32 bytes are the sum. The bytes before them compare the ages of the two data
-//! directories: see [`crate::age`].
+//! A proof is a head whose last 32 bytes are the HMAC. The bytes before them compare the ages of
+//! the two data directories: see [`crate::age`].
 
 use std::ops::RangeInclusive;
 
@@ -32,33 +32,39 @@ use crate::receiver::Lane;
 use crate::refusal::Refusal;
 use crate::secret::{PROOF_BYTES, Secret};
 
-/// What a core says of itself.
+/// The first message of the peer handshake, in which a core identifies itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) cluster: [u8; 16],
     pub(crate) node: NodeId,
     pub(crate) incarnation: u64,
     pub(crate) core: CoreId,
+    /// The number of cores of the sender's node.
     pub(crate) cores: u16,
+    /// The protocol versions that the sender supports.
     pub(crate) versions: RangeInclusive<u16>,
-    pub(crate) lane: Lane,
+    /// The traffic that this connection will carry.
+    pub(crate) lane/*>class*/: Lane,
+    /// The random id of the sender's process. Zeros if it sends none.
     pub(crate) process: [u8; 3],
 }
 
 impl Hello {
-    pub(crate) fn of(me: &Me, lane: Lane) -> Self {
+    /// Builds the local core's hello for a connection of this traffic class.
+    pub(crate) fn of/*>new*/(local: &Me, class: Lane) -> Self {
         Self {
-            cluster: me.cluster,
-            node: me.node,
-            incarnation: me.incarnation,
-            core: me.core,
-            cores: me.cores,
-            versions: me.versions.clone(),
-            lane,
-            process: me.process,
+            cluster: local.cluster,
+            node: local.node,
+            incarnation: local.incarnation,
+            core: local.core,
+            cores: local.cores,
+            versions: local.versions.clone(),
+            lane: class,
+            process: local.process,
         }
     }
 
+    /// Encodes the hello with a nonce, which the peer's proof must cover.
     pub(crate) fn encode(&self, nonce: [u8; 16]) -> [u8; HEAD_BYTES] {
         let mut head = Kind::Hello.head();
         head[8..24].copy_from_slice(&self.cluster);
@@ -74,16 +80,16 @@ impl Hello {
         head
     }
 
-    /// None if it is no hello, or one that contradicts itself.
+    /// Decodes a hello. `None` if the head is of another kind, or a field is out of range.
     pub(crate) fn decode(head: &[u8; HEAD_BYTES]) -> Option<Self> {
-        let short = |at| u16::from_le_bytes(field(head, at));
+        let read_u16 = |position| u16::from_le_bytes(field(head, position));
         let hello = Self {
             cluster: field(head, 8),
             node: NodeId(i32::from_le_bytes(field(head, 24))),
             incarnation: u64::from_le_bytes(field(head, 28)),
-            core: CoreId(short(36)),
-            cores: short(38),
-            versions: short(40)..=short(42),
+            core: CoreId(read_u16(36)),
+            cores: read_u16(38),
+            versions: read_u16(40)..=read_u16(42),
             lane: match head[44] {
                 0 => Lane::Urgent,
                 1 => Lane::Bulk,
@@ -91,32 +97,34 @@ impl Hello {
             },
             process: field(head, 45),
         };
-        let is_sound = hello.node.0 >= 0 && hello.core.0 < hello.cores;
-        (Kind::of(head) == Some(Kind::Hello) && is_sound).then_some(hello)
+        let is_valid = hello.node.0 >= 0 && hello.core.0 < hello.cores;
+        (Kind::of(head) == Some(Kind::Hello) && is_valid).then_some(hello)
     }
 
-    /// Whether the two may talk. `expected` is who was looked for, if anybody; `known` is the
-    /// incarnation that the cluster knows of that node, if it knows the node.
-    pub(crate) fn judge(
+    /// Checks that the sender's cluster, incarnation, identity and versions are acceptable.
+    /// `expected` is the core that was dialed, if any. `valid_incarnation` is the one recorded for
+    /// the sender's node, if any.
+    pub(crate) fn judge/*>validate*/(
         &self,
-        me: &Me,
+        local: &Me,
         expected: Option<(NodeId, CoreId)>,
-        known: Option<u64>,
+        valid_incarnation: Option<u64>,
     ) -> Result<(), Refusal> {
-        // Who has this node's id and other data is no stranger to be expected elsewhere.
-        let known = if self.node == me.node {
-            Some(me.incarnation)
+        // A sender with this node's id and another directory has a wrong incarnation, not a wrong
+        // address.
+        let valid_incarnation = if self.node == local.node {
+            Some(local.incarnation)
         } else {
-            known
+            valid_incarnation
         };
         let is_expected = expected.is_none_or(|expected| expected == (self.node, self.core));
-        let lowest = *self.versions.start().max(me.versions.start());
-        let highest = *self.versions.end().min(me.versions.end());
-        if self.cluster != me.cluster {
+        let lowest = *self.versions.start().max(local.versions.start());
+        let highest = *self.versions.end().min(local.versions.end());
+        if self.cluster != local.cluster {
             Err(Refusal::Cluster)
-        } else if known.is_some_and(|known| known != self.incarnation) {
+        } else if valid_incarnation.is_some_and(|valid_incarnation| valid_incarnation != self.incarnation) {
             Err(Refusal::Incarnation)
-        } else if self.node == me.node || !is_expected {
+        } else if self.node == local.node || !is_expected {
             Err(Refusal::Address)
         } else if lowest > highest {
             Err(Refusal::Versions)
@@ -126,33 +134,36 @@ impl Hello {
     }
 }
 
-/// Who proves: the core that has connected, or the one that listens.
+/// The side of a connection. Its value is part of the HMAC, so one side's proof is invalid for the
+/// other.
 #[derive(Clone, Copy)]
 #[repr(u8)]
-pub(crate) enum Side {
-    Connects = b'#',
-    Listens = b'=',
+pub(crate) enum Side/*>HandshakeRole*/ {
+    Connects/*>Connector*/ = b'#',
+    Listens/*>Listener*/ = b'=',
 }
 
-/// Both hellos, in the order in which they were sent.
-pub(crate) struct Greeting {
+/// Both encoded hellos, in the order in which they were sent. The proofs are computed over them.
+pub(crate) struct Greeting/*>HandshakeTranscript*/ {
     pub(crate) hellos: [[u8; HEAD_BYTES]; 2],
 }
 
 impl Greeting {
-    fn parts<'a>(&'a self, side: &'a [u8; 1]) -> [&'a [u8]; 3] {
+    /// Returns the byte strings that a proof covers.
+    fn parts/*>mac_input*/<'a>(&'a self, side: &'a [u8; 1]) -> [&'a [u8]; 3] {
         [side, &self.hellos[0], &self.hellos[1]]
     }
 
-    pub(crate) fn prove(&self, secret: &Secret, side: Side) -> [u8; HEAD_BYTES] {
+    /// Builds the message with which `side` proves that it knows the secret.
+    pub(crate) fn prove/*>build_proof*/(&self, secret: &Secret, side: Side) -> [u8; HEAD_BYTES] {
         let mut head = Kind::Proof.head();
         let proof = secret.prove(&self.parts(&[side as u8]));
         head[HEAD_BYTES - PROOF_BYTES..].copy_from_slice(&proof);
         head
     }
 
-    /// Whether the other side has proven that it knows the secret.
-    pub(crate) fn check(
+    /// Verifies the proof from `side`. If the peer has sent a refusal instead, returns that.
+    pub(crate) fn check/*>verify_proof*/(
         &self,
         secret: &Secret,
         side: Side,

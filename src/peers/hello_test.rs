@@ -1,6 +1,6 @@
 use super::*;
 
-fn me() -> Me {
+fn me/*>local_node*/() -> Me {
     Me {
         cluster: [1; 16],
         node: NodeId(1),
@@ -29,20 +29,20 @@ fn a_hello_travels_in_a_frozen_layout() {
 
 #[test]
 fn a_hello_that_contradicts_itself_is_none() {
-    let refused = |at: usize, byte: u8| {
+    let refused = |position: usize, byte: u8| {
         let mut head = Hello::of(&me(), Lane::Bulk).encode([9; 16]);
-        head[at] = byte;
-        assert_eq!(Hello::decode(&head), None, "{at}");
+        head[position] = byte;
+        assert_eq!(Hello::decode(&head), None, "{position}");
     };
     refused(7, b'<');
-    // A negative node id, a core beyond the last one, a lane that there is not.
+    // A negative node id, a core beyond the last one, and an unknown traffic class.
     refused(27, 0x80);
     refused(36, 4);
     refused(44, 2);
 }
 
-/// What this node says to another one.
-fn check(change: impl Fn(&mut Me), known: Option<u64>, expected: Result<(), Refusal>) {
+/// Checks how this node validates the hello of a peer that `change` has modified.
+fn check(change: impl Fn(&mut Me), valid_incarnation: Option<u64>, expected: Result<(), Refusal>) {
     let mut other = Me {
         node: NodeId(2),
         incarnation: 200,
@@ -50,8 +50,8 @@ fn check(change: impl Fn(&mut Me), known: Option<u64>, expected: Result<(), Refu
     };
     change(&mut other);
     let hello = Hello::of(&other, Lane::Urgent);
-    let looked_for = Some((NodeId(2), CoreId(2)));
-    assert_eq!(hello.judge(&me(), looked_for, known), expected);
+    let dialed = Some((NodeId(2), CoreId(2)));
+    assert_eq!(hello.judge(&me(), dialed, valid_incarnation), expected);
 }
 
 #[test]
@@ -81,11 +81,11 @@ fn each_mismatch_has_its_reason() {
 #[test]
 fn each_side_proves_for_itself() {
     let secret = Secret::new("one");
-    let greeting = |nonce| Greeting {
+    let transcript = |nonce| Greeting {
         hellos: [nonce, 1].map(|n| Hello::of(&me(), Lane::Urgent).encode([n; 16])),
     };
-    let proof = greeting(0).prove(&secret, Side::Connects);
-    let check = |nonce, secret: &Secret, side| greeting(nonce).check(secret, side, &proof);
+    let proof = transcript(0).prove(&secret, Side::Connects);
+    let check = |nonce, secret: &Secret, side| transcript(nonce).check(secret, side, &proof);
     assert_eq!(check(0, &secret, Side::Connects), Ok(()));
     assert_eq!(check(0, &secret, Side::Listens), Err(Refusal::Secret));
     assert_eq!(check(7, &secret, Side::Connects), Err(Refusal::Secret));
@@ -93,7 +93,7 @@ fn each_side_proves_for_itself() {
         check(0, &Secret::new("two"), Side::Connects),
         Err(Refusal::Secret)
     );
-    let said = |head| greeting(0).check(&secret, Side::Connects, &head);
-    assert_eq!(said(Refusal::Versions.encode()), Err(Refusal::Versions));
-    assert_eq!(said(Kind::Hello.head()), Err(Refusal::Stranger));
+    let verify = |head| transcript(0).check(&secret, Side::Connects, &head);
+    assert_eq!(verify(Refusal::Versions.encode()), Err(Refusal::Versions));
+    assert_eq!(verify(Kind::Hello.head()), Err(Refusal::Stranger));
 }

@@ -1,46 +1,54 @@
-//! Frames out of the bytes that a peer sends.
+//! Splits the bytes that a peer sends into frames.
 //!
-//! Small frames are slices of the chunk in which they came. A frame that is larger than a chunk gets
-//! memory of its own, and what is missing of it is received there.
+//! Small frames are slices of the chunk in which they arrived. A frame that is larger than a chunk
+//! gets its own buffer, and its remaining bytes are received directly into that.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::frame::{BEAT, COUNTER, HEADER_BYTES, header};
 
-/// Memory is taken for at most so many bytes of a frame that have not come, or for as many as have
-/// come if that is more: its length is only what the peer says.
-const AHEAD_BYTES: usize = 1 << 20;
-/// Into which small frames are received.
+/// The most memory allocated for bytes of a frame that have not arrived, because the peer's length
+/// field is not trusted. Once more than this has arrived, the buffer doubles.
+const AHEAD_BYTES/*>PREALLOCATE_BYTES_MAX*/: usize = 1 << 20;
+/// The size of the buffer into which small frames are received.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
-/// What is received behind a large frame. The next one is probably large too, and what has come of it is copied.
+/// The size of the first receive after a large frame. It is small, because the next frame is
+/// probably large too, and these bytes must then be copied.
 const PEEK_BYTES: usize = 1 << 10;
+/// A chunk with less free space is not used further. Many small receives would cost more than the
+/// space is worth.
+const CHUNK_FREE_BYTES_MIN: usize = CHUNK_BYTES / 8;
 const _: () =
     assert!(HEADER_BYTES < PEEK_BYTES && PEEK_BYTES < CHUNK_BYTES && CHUNK_BYTES < AHEAD_BYTES);
 
-/// What a peer never sends: the connection is of no use any more.
+/// A defect in a received frame, after which the connection is closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Bad {
+pub(crate) enum Bad/*>InvalidFrame*/ {
+    /// The length exceeds the maximum.
     Length,
+    /// The CRC32C doesn't match.
     Checksum,
 }
 
-/// What comes next; its header is taken out.
+/// A decoded frame header, which determines what follows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Next {
-    Beat,
-    /// A frame with the sender's counter begins.
-    Counter,
-    /// A frame begins, with so many bytes.
+pub(crate) enum Next/*>FrameStart*/ {
+    /// A heartbeat, which has no payload.
+    Beat/*>Heartbeat*/,
+    /// A heartbeat whose payload is the sender's age counter.
+    Counter/*>AgeCounter*/,
+    /// A data frame with a payload of this many bytes.
     Frame(u32),
 }
 
-pub(crate) struct Inbox {
-    /// What has arrived and was not taken.
-    bytes: BytesMut,
+/// The receive buffer of one connection, from which frames are split off.
+pub(crate) struct Inbox/*>FrameDecoder*/ {
+    /// The bytes that were received and not consumed yet.
+    bytes/*>buffer*/: BytesMut,
     frame_bytes_max: u32,
-    /// Of the frame that has begun.
+    /// The expected checksum of the current frame.
     checksum: [u8; 4],
-    /// Nothing was received since a frame that had memory of its own.
+    /// Whether the last thing received was a frame that had its own buffer.
     follows_large: bool,
 }
 
@@ -54,8 +62,8 @@ impl Inbox {
         }
     }
 
-    /// None until there is a whole header.
-    pub(crate) fn next(&mut self) -> Result<Option<Next>, Bad> {
+    /// Consumes the next frame header. `None` until all of it has arrived.
+    pub(crate) fn next/*>next_header*/(&mut self) -> Result<Option<Next>, Bad> {
         let Some(header) = self.bytes.first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
@@ -71,14 +79,16 @@ impl Inbox {
         }
     }
 
-    /// The frame that has begun; none until all of it has come.
-    pub(crate) fn frame(&mut self, length: u32) -> Result<Option<Bytes>, Bad> {
+    /// Consumes the payload of the current frame, and verifies its checksum. `None` until all of it
+    /// has arrived.
+    pub(crate) fn frame/*>next_payload*/(&mut self, length: u32) -> Result<Option<Bytes>, Bad> {
         if self.bytes.len() < length as usize {
             return Ok(None);
         }
         let frame = self.bytes.split_to(length as usize).freeze();
         if frame.len() > CHUNK_BYTES && self.bytes.is_empty() {
-            // Its memory was its own: an idle connection must not keep all of it for a chunk.
+            // Release the large frame's buffer, so that an idle connection doesn't keep it as its
+            // chunk.
             self.bytes = BytesMut::new();
             self.follows_large = true;
         }
@@ -89,41 +99,42 @@ impl Inbox {
         }
     }
 
-    /// The memory to receive into until `wanted` bytes are there, which are more than there are now:
-    /// a whole header, or a whole frame. It comes back by [`Inbox::put`].
-    pub(crate) fn take(&mut self, wanted: usize) -> BytesMut {
+    /// Takes out the buffer for the next receive. `wanted` is the size of the incomplete header or
+    /// payload. Return the buffer with [`Inbox::put`].
+    pub(crate) fn take/*>take_buffer*/(&mut self, wanted: usize) -> BytesMut {
         let mut bytes = std::mem::take(&mut self.bytes);
-        let here = bytes.len();
-        debug_assert!(here < wanted);
+        let buffered = bytes.len();
+        debug_assert!(buffered < wanted);
         if std::mem::take(&mut self.follows_large) {
             return moved(&bytes, PEEK_BYTES);
         }
         if wanted > CHUNK_BYTES {
-            let is_own = bytes.capacity() > CHUNK_BYTES;
-            if is_own && bytes.capacity() > here {
+            let is_dedicated = bytes.capacity() > CHUNK_BYTES;
+            if is_dedicated && bytes.capacity() > buffered {
                 return bytes;
             }
             // No larger than the frame, so that nothing of the next one lands in its memory.
-            return moved(&bytes, wanted.min(here + here.max(AHEAD_BYTES)));
+            return moved(&bytes, wanted.min(buffered + buffered.max(AHEAD_BYTES)));
         }
-        // Many small receives into the end of a chunk would cost more than what is left of it.
-        let fits = bytes.capacity() >= wanted.max(here + CHUNK_BYTES / 8);
-        // The same chunk serves again as soon as nobody holds a frame of it.
-        if fits || bytes.try_reclaim(CHUNK_BYTES - here) {
+        let fits = bytes.capacity() >= wanted.max(buffered + CHUNK_FREE_BYTES_MIN);
+        // The same chunk is reused as soon as no frame refers to it.
+        if fits || bytes.try_reclaim(CHUNK_BYTES - buffered) {
             return bytes;
         }
         moved(&bytes, CHUNK_BYTES)
     }
 
-    pub(crate) fn put(&mut self, bytes: BytesMut) {
+    /// Puts the buffer back after a receive.
+    pub(crate) fn put/*>return_buffer*/(&mut self, bytes: BytesMut) {
         self.bytes = bytes;
     }
 }
 
-fn moved(bytes: &BytesMut, capacity: usize) -> BytesMut {
-    let mut moved = BytesMut::with_capacity(capacity);
-    moved.extend_from_slice(bytes);
-    moved
+/// Copies `bytes` into a new buffer of this capacity.
+fn moved/*>copy_with_capacity*/(bytes: &BytesMut, capacity: usize) -> BytesMut {
+    let mut copy = BytesMut::with_capacity(capacity);
+    copy.extend_from_slice(bytes);
+    copy
 }
 
 #[cfg(test)]

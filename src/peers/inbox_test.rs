@@ -7,33 +7,33 @@ fn frame(byte: u8, length: usize) -> Vec<u8> {
     [&header[..], &payload].concat()
 }
 
-/// Feeds bytes as a socket would, at most `most` at a time. Returns the frames, and the most memory
-/// that was ever taken for bytes that had not come.
-fn receive(mut sent: &[u8], most: usize) -> Result<(Vec<Bytes>, usize), Bad> {
-    let mut inbox = Inbox::new(8 << 20);
+/// Feeds bytes as a socket would, at most `read_bytes_max` at a time. Returns the frames, and the
+/// most memory that was ever allocated for bytes that had not arrived.
+fn receive(mut sent: &[u8], read_bytes_max: usize) -> Result<(Vec<Bytes>, usize), Bad> {
+    let mut decoder = Inbox::new(8 << 20);
     let mut frames = Vec::new();
     let mut ahead = 0;
-    let mut fill = |inbox: &mut Inbox, wanted| {
-        let mut bytes = inbox.take(wanted);
-        let room = bytes.capacity() - bytes.len();
-        ahead = ahead.max(room);
-        let (now, later) = sent.split_at(room.min(most).min(sent.len()));
+    let mut fill = |decoder: &mut Inbox, wanted| {
+        let mut bytes = decoder.take(wanted);
+        let free = bytes.capacity() - bytes.len();
+        ahead = ahead.max(free);
+        let (now, later) = sent.split_at(free.min(read_bytes_max).min(sent.len()));
         bytes.extend_from_slice(now);
-        inbox.put(bytes);
+        decoder.put(bytes);
         sent = later;
         !now.is_empty()
     };
     loop {
-        match inbox.next()? {
-            None if !fill(&mut inbox, HEADER_BYTES) => return Ok((frames, ahead)),
+        match decoder.next()? {
+            None if !fill(&mut decoder, HEADER_BYTES) => return Ok((frames, ahead)),
             None | Some(Next::Beat) => {}
             Some(Next::Counter) => unreachable!("no test here sends one"),
             Some(Next::Frame(length)) => loop {
-                if let Some(frame) = inbox.frame(length)? {
+                if let Some(frame) = decoder.frame(length)? {
                     frames.push(frame);
                     break;
                 }
-                assert!(fill(&mut inbox, length as usize), "a frame is cut off");
+                assert!(fill(&mut decoder, length as usize), "a frame is cut off");
             },
         }
     }
@@ -60,13 +60,13 @@ fn frames_of_all_lengths_come_out_whole() {
         sent.extend(frame(byte, length));
         sent.extend_from_slice(&beat());
     }
-    for most in [1000, 4096, 65_537, usize::MAX] {
-        let (frames, _) = receive(&sent, most).unwrap();
+    for read_bytes_max in [1000, 4096, 65_537, usize::MAX] {
+        let (frames, _) = receive(&sent, read_bytes_max).unwrap();
         assert_eq!(frames.len(), lengths.len());
         for ((byte, length), frame) in (0..).zip(lengths).zip(frames) {
             assert!(
                 frame == vec![byte; length],
-                "{length} bytes, {most} at a time"
+                "{length} bytes, {read_bytes_max} at a time"
             );
         }
     }
@@ -77,22 +77,22 @@ fn small_frames_share_their_memory() {
     let sent: Vec<u8> = (0..10).flat_map(|byte| frame(byte, 100)).collect();
     let (frames, _) = receive(&sent, usize::MAX).unwrap();
     for pair in frames.windows(2) {
-        let apart = pair[1].as_ptr() as usize - pair[0].as_ptr() as usize;
-        assert_eq!(apart, 100 + HEADER_BYTES);
+        let distance = pair[1].as_ptr() as usize - pair[0].as_ptr() as usize;
+        assert_eq!(distance, 100 + HEADER_BYTES);
     }
 }
 
 #[test]
 fn a_length_takes_no_memory() {
-    let whole = frame(1, 8 << 20);
-    let (frames, ahead) = receive(&whole, 100_000).unwrap();
+    let encoded = frame(1, 8 << 20);
+    let (frames, ahead) = receive(&encoded, 100_000).unwrap();
     assert_eq!(frames.len(), 1);
-    // Half of it had come when the last piece of memory was taken.
+    // Half of the frame had arrived when the buffer last grew.
     assert!(ahead <= 4 << 20, "{ahead}");
-    let mut inbox = Inbox::new(8 << 20);
-    inbox.put(BytesMut::from(&whole[..100]));
-    assert_eq!(inbox.next(), Ok(Some(Next::Frame(8 << 20))));
-    let taken = inbox.take(8 << 20);
+    let mut decoder = Inbox::new(8 << 20);
+    decoder.put(BytesMut::from(&encoded[..100]));
+    assert_eq!(decoder.next(), Ok(Some(Next::Frame(8 << 20))));
+    let taken = decoder.take(8 << 20);
     assert!(taken.capacity() <= 100 + AHEAD_BYTES);
 }
 
@@ -112,12 +112,12 @@ fn what_is_no_frame_is_refused() {
 
 #[test]
 fn little_of_large_frames_is_received_where_it_must_be_copied_from() {
-    let mut inbox = Inbox::new(8 << 20);
-    inbox.put(BytesMut::from(&frame(1, 100_000)[..]));
-    assert_eq!(inbox.next(), Ok(Some(Next::Frame(100_000))));
-    assert!(inbox.frame(100_000).unwrap().is_some());
-    let peek = inbox.take(HEADER_BYTES);
+    let mut decoder = Inbox::new(8 << 20);
+    decoder.put(BytesMut::from(&frame(1, 100_000)[..]));
+    assert_eq!(decoder.next(), Ok(Some(Next::Frame(100_000))));
+    assert!(decoder.frame(100_000).unwrap().is_some());
+    let peek = decoder.take(HEADER_BYTES);
     assert_eq!(peek.capacity(), PEEK_BYTES);
-    inbox.put(peek);
-    assert_eq!(inbox.take(100).capacity(), CHUNK_BYTES, "small ones follow");
+    decoder.put(peek);
+    assert_eq!(decoder.take(100).capacity(), CHUNK_BYTES, "small ones follow");
 }

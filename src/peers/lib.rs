@@ -1,39 +1,40 @@
-//! The transport between nodes: frames from a core of one node to a core of another one.
+//! The transport between nodes: it carries frames from a core of one node to a core of another.
 //!
-//! [`Peers`] is one core's end. It listens on a port of its own, connects when there is something
-//! to send, and tells its [`Receiver`] what has arrived and which nodes can be reached. Frames may
-//! be lost, and the sender is told when it is known at once: the protocols above repeat themselves.
-//! [`ask`] and [`respond`] are for nodes that look for their cluster. [`AgeKeeper`] finds out whether this node's
-//! data directory is a restored copy.
+//! [`Peers`] is one core's endpoint. It listens on its own port, and connects when there is
+//! something to send. It notifies its [`Receiver`] of received frames, and of which nodes are
+//! reachable. Frames may be lost, so the protocols above retry. A loss that is known at once is
+//! returned to the sender.
 //!
-//! With [`MutualTls`], all of this travels within TLS; `credentials.rs` says what each certificate allows.
+//! [`ask`] and [`respond`] are for nodes that are still looking for their cluster. [`AgeKeeper`]
+//! detects whether this node's data directory is a restored backup. With [`MutualTls`], all traffic
+//! uses TLS; `credentials.rs` lists what each certificate permits.
 //!
-//! This crate does not know what frames carry. It resolves no names, and passes on no frame of a peer
-//! that has not proven that it knows the cluster's secret.
+//! This crate doesn't interpret frames, and resolves no host names. It delivers no frame from a
+//! peer that has not proven that it knows the cluster's secret.
 
 mod age;
 mod age_file;
-mod age_keeper;
+mod age_keeper/*>age_monitor*/;
 mod credentials;
-mod directories;
-mod exchange;
+mod directories/*>member_registry*/;
+mod exchange/*>query_io*/;
 mod frame;
-mod greet;
+mod greet/*>handshake*/;
 mod head;
 mod hello;
-mod inbox;
+mod inbox/*>frame_decoder*/;
 mod incoming;
-mod ledger;
+mod ledger/*>traffic*/;
 mod link;
 mod mutual_tls;
-mod nodes;
+mod nodes/*>peer_table*/;
 mod options;
-mod outbox;
+mod outbox/*>send_queue*/;
 mod outgoing;
-mod peers;
-mod place;
-mod pulse;
-mod question;
+mod peers/*>endpoint*/;
+mod place/*>identity*/;
+mod pulse/*>liveness*/;
+mod question/*>query*/;
 mod receiver;
 #[cfg(test)]
 mod recorded_test;

@@ -1,4 +1,5 @@
-//! The way out to one core on one lane: what waits for it, and how its connection does.
+//! The outgoing path to one remote core for one traffic class: its queue, and the state of its
+//! connection.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -10,36 +11,40 @@ use corelog_rt::{Notify, Shared};
 use crate::outbox::Outbox;
 use crate::receiver::{Dropped, Sent};
 
+/// The state of an outgoing link's connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Phase {
-    /// Nobody has asked for a connection.
+enum Phase/*>LinkPhase*/ {
+    /// No connection is needed.
     Idle,
     Connecting,
-    Up,
-    /// An attempt has failed, and the next one is to come a little later.
-    Resting,
+    Up/*>Connected*/,
+    /// An attempt has failed, and the link pauses before the next one.
+    Resting/*>BackingOff*/,
 }
 
-struct State {
-    outbox: Outbox,
-    /// The cores of this node whose frames have gone here. Each adds `bytes_max` to the room in the outbox.
+/// The mutable state that a link's senders share with its task.
+struct State/*>LinkState*/ {
+    outbox/*>queue*/: Outbox,
+    /// The local cores that have sent over this link. Each raises the capacity of the queue.
     senders: BTreeSet<CoreId>,
     phase: Phase,
-    /// Somebody had something to send, or wants to know whether the core is there.
-    wanted: bool,
-    /// The last attempt has failed: what is sent now would wait for nothing.
-    failed: bool,
-    closed: bool,
+    /// Whether a send or a reachability probe has requested a connection.
+    wanted/*>is_connect_requested*/: bool,
+    /// Whether the last attempt to connect has failed. New frames are then dropped at once.
+    failed/*>has_failed*/: bool,
+    closed/*>is_closed*/: bool,
 }
 
-/// Clones are one link; its task is the only one that waits here.
+/// The send queue and connection state for one remote core and traffic class. Clones share them.
+/// Only the link's own task waits on it.
 #[derive(Clone)]
-pub(crate) struct Link {
+pub(crate) struct Link/*>OutgoingLink*/ {
     state: Shared<State>,
-    bytes_max: u64,
-    /// There is something to do for who waits, or to send.
+    /// The capacity of the queue per sending core.
+    bytes_max/*>bytes_per_sender_max*/: u64,
+    /// Wakes the link's task when there is something to send, or a connection is requested.
     pub(crate) wake: Notify,
-    /// The task leaves what it does and looks again.
+    /// Interrupts the task's current attempt, connection or pause.
     pub(crate) stop: Notify,
 }
 
@@ -60,9 +65,10 @@ impl Link {
         }
     }
 
-    /// Takes a frame, if it can be sent soon.
+    /// Queues a frame of `bytes` bytes, and requests a connection. Drops the frame if the link is
+    /// closed, full, or has failed to connect.
     pub(crate) fn send(&self, from: CoreId, parts: Gathered, bytes: u32) -> Sent {
-        let (sent, wakes) = self.state.with(|state| {
+        let (outcome, should_wake) = self.state.with(|state| {
             state.wanted = true;
             state.senders.insert(from);
             let senders = state.senders.len() as u64;
@@ -70,118 +76,125 @@ impl Link {
             if state.closed {
                 (Sent::Dropped(Dropped::Closed), false)
             } else if state.failed {
-                let wakes = state.phase == Phase::Idle;
-                (Sent::Dropped(Dropped::Unreachable), wakes)
+                // Wake an idle task, so that later frames may find a connection.
+                let should_wake = state.phase == Phase::Idle;
+                (Sent::Dropped(Dropped::Unreachable), should_wake)
             } else if state.outbox.push(parts, bytes) {
                 (Sent::Queued, true)
             } else {
                 (Sent::Dropped(Dropped::Full), false)
             }
         });
-        if wakes {
+        if should_wake {
             self.wake.notify();
         }
-        sent
+        outcome
     }
 
+    /// Returns the local cores that have sent over this link.
     pub(crate) fn senders(&self) -> BTreeSet<CoreId> {
         self.state.with(|state| state.senders.clone())
     }
 
-    /// The last attempt has failed.
-    pub(crate) fn fails(&self) -> bool {
+    /// Returns whether the last attempt to connect has failed.
+    pub(crate) fn fails/*>has_failed*/(&self) -> bool {
         self.state.with(|state| state.failed)
     }
 
-    /// Asks for a connection without anything to send.
-    pub(crate) fn want(&self) {
+    /// Requests a connection although there is nothing to send.
+    pub(crate) fn want/*>request_connection*/(&self) {
         self.state.with(|state| state.wanted = true);
         self.wake.notify();
     }
 
-    /// The node has been heard of: an earlier failure says nothing any more.
-    pub(crate) fn revive(&self) {
-        let rests = self.state.with(|state| {
+    /// Forgets a failed attempt and ends the back-off, after a sign that the node may be reachable.
+    pub(crate) fn revive/*>clear_failure*/(&self) {
+        let is_backing_off = self.state.with(|state| {
             state.failed = false;
             state.phase == Phase::Resting
         });
-        if rests {
+        if is_backing_off {
             self.stop.notify();
         }
     }
 
-    /// Forgets a failure after which nobody has tried again. The next frame then waits for the attempt that it starts.
-    pub(crate) fn revive_if_idle(&self) {
+    /// Forgets a failure after which no attempt was made. The next frame is then queued for the
+    /// attempt that it triggers.
+    pub(crate) fn revive_if_idle/*>clear_failure_if_idle*/(&self) {
         self.state
             .with(|state| state.failed &= state.phase != Phase::Idle);
     }
 
+    /// Closes the link permanently, and ends its task.
     pub(crate) fn close(&self) {
         self.state.with(|state| state.closed = true);
         self.wake.notify();
         self.stop.notify();
     }
 
-    // What the task does.
+    // Only the link's task calls the following methods.
 
-    /// Waits until a connection is wanted. False if the link is closed.
-    pub(crate) async fn wanted(&self) -> bool {
+    /// Waits until a connection is needed. Returns false if the link is closed.
+    pub(crate) async fn wanted/*>wait_for_demand*/(&self) -> bool {
         loop {
             let next = self.state.with(|state| {
-                let wanted = std::mem::take(&mut state.wanted) || !state.outbox.is_empty();
-                state.phase = if wanted {
+                let is_needed = std::mem::take(&mut state.wanted) || !state.outbox.is_empty();
+                state.phase = if is_needed {
                     Phase::Connecting
                 } else {
                     Phase::Idle
                 };
-                (wanted || state.closed).then_some(!state.closed)
+                (is_needed || state.closed).then_some(!state.closed)
             });
             match next {
-                Some(goes_on) => return goes_on,
+                Some(is_open) => return is_open,
                 None => self.wake.notified().await,
             }
         }
     }
 
-    pub(crate) fn up(&self) {
+    /// Records that the connection is established.
+    pub(crate) fn up/*>on_connected*/(&self) {
         self.state.with(|state| {
             state.phase = Phase::Up;
             state.failed = false;
         });
     }
 
-    /// The connection has ended. What was being sent is lost; returns how many frames that were.
-    pub(crate) fn down(&self) -> u64 {
+    /// Records that the connection has closed, and returns how many frames were lost in mid-send.
+    /// Queued frames stay.
+    pub(crate) fn down/*>on_disconnected*/(&self) -> u64 {
         self.state.with(|state| {
             state.phase = Phase::Connecting;
             state.outbox.sent()
         })
     }
 
-    /// An attempt has failed: what waits is dropped. Returns how many frames that were.
-    pub(crate) fn fail(&self) -> u64 {
-        let old = self.state.with(|state| {
+    /// Records a failed attempt, drops all queued frames, and returns their number.
+    pub(crate) fn fail/*>on_connect_failed*/(&self) -> u64 {
+        let dropped = self.state.with(|state| {
             state.failed = true;
             std::mem::replace(&mut state.outbox, Outbox::new(self.bytes_max))
         });
-        // Outside of the state: whose memory the frames are may come back here.
-        old.frames()
+        // The frames are dropped outside the borrow, because the owner of their memory may call
+        // back into this link.
+        dropped.frames()
     }
 
-    /// Rests for a while, or until there is news of the node.
-    pub(crate) async fn rest(&self, time: impl Future<Output = ()>) {
+    /// Waits for `delay`, or until the link is closed or its failure is cleared.
+    pub(crate) async fn rest/*>back_off*/(&self, delay: impl Future<Output = ()>) {
         self.state.with(|state| state.phase = Phase::Resting);
-        futures_lite::future::or(self.stop.notified(), time).await;
+        futures_lite::future::or(self.stop.notified(), delay).await;
         self.state.with(|state| state.phase = Phase::Connecting);
     }
 
-    /// What one send takes; empty if nothing waits.
-    pub(crate) fn take(&self) -> Vec<Bytes> {
+    /// Takes the buffers for one send. Empty if no frame is queued.
+    pub(crate) fn take/*>take_batch*/(&self) -> Vec<Bytes> {
         self.state.with(|state| state.outbox.take())
     }
 
-    /// What was taken last has left. Returns how many frames that were.
-    pub(crate) fn sent(&self) -> u64 {
+    /// Releases the last batch after it was sent, and returns its number of frames.
+    pub(crate) fn sent/*>finish_batch*/(&self) -> u64 {
         self.state.with(|state| state.outbox.sent())
     }
 }

@@ -1,4 +1,4 @@
-//! A node's TLS with other nodes: its certificate, and how far its cluster has come in turning TLS on.
+//! A node's TLS with other nodes: its certificate, and its progress in turning TLS on.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -8,55 +8,67 @@ use corelog_tls::authority::{Anchor, Holder, TrustList, peer_config, server_conf
 use corelog_tls::{Acceptor, Connector, Identity};
 use serde::{Deserialize, Serialize};
 
-/// How a node with a certificate talks to others. It accepts TLS at every stage, on the same ports. A node moves on only
-/// once all nodes have stored the stage before, and never moves back. So any two nodes can talk, whichever of them
-/// restarts.
+/// A step in turning on TLS between nodes.
+///
+/// A node with a certificate accepts TLS at every stage, on the same ports. It advances only once
+/// all nodes have stored the previous stage, and never goes back. So any two nodes can connect,
+/// whichever of them restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Stage {
-    /// It dials without TLS, and may start without its certificate again.
+pub enum Stage/*>PeerTlsStage*/ {
+    /// The node dials without TLS, and may still restart without its certificate.
     #[default]
     Off,
-    /// It dials without TLS, and doesn't start without its certificate any more.
+    /// The node dials without TLS, and no longer starts without its certificate.
     Accept,
-    /// It dials with TLS, and replaces the connections that it has made without.
+    /// The node dials with TLS, and replaces its outgoing plaintext connections.
     Dial,
-    /// It refuses connections without TLS.
+    /// The node refuses connections without TLS.
     Require,
 }
 
-/// Who sends a request: see [`crate::request`].
+/// The sender of a security request. See [`crate::request`].
 #[derive(Clone, Copy, Debug)]
 pub struct Requester {
     pub address: SocketAddr,
+    /// The identity in the sender's certificate, or [`Holder::Other`] without one.
     pub holder: Holder,
 }
 
-type Requests = dyn Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync;
+/// Turns the body of a security request into the body of its reply.
+type Requests/*>RequestHandler*/ = dyn Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync;
 
-/// All threads of a node share it. Clones are the same.
+/// A node's TLS state for peer connections: its certificate, the trusted authorities and its
+/// [`Stage`]. Clones share the state across threads.
 #[derive(Clone)]
 pub struct MutualTls(Arc<Inner>);
 
-struct Inner {
+/// The state that all clones of a [`MutualTls`] share.
+struct Inner/*>MutualTlsInner*/ {
     trusted: TrustList,
     acceptor: Acceptor,
     connector: Connector,
     state: Mutex<State>,
-    requests: OnceLock<Box<Requests>>,
+    requests/*>request_handler*/: OnceLock<Box<Requests>>,
 }
 
-struct State {
+/// This node's progress in turning on TLS.
+struct State/*>RolloutState*/ {
+    /// The stage in effect, which is stored durably.
     stage: Stage,
-    wanted: Stage,
+    /// The stage that an operator has requested, which may not be stored yet.
+    wanted/*>requested_stage*/: Stage,
+    /// The number of outgoing plaintext connections, open or being dialed.
     plain_links: u32,
+    /// Whether this node is about to form a new cluster.
     is_forming: bool,
 }
 
-/// Counts a connection that a core makes without TLS, from before it is dialed until it has ended.
-pub(crate) struct PlainLink(MutualTls);
+/// Counts one outgoing plaintext connection, from before it is dialed until the guard is dropped.
+pub(crate) struct PlainLink/*>PlaintextGuard*/(MutualTls);
 
 impl Stage {
+    /// Returns the stage's name in JSON and in the output of commands.
     pub fn name(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -68,6 +80,7 @@ impl Stage {
 }
 
 impl MutualTls {
+    /// Creates the state of a node that presents `identity`, and trusts the authority `anchor`.
     pub fn new(anchor: &Anchor, identity: &Identity, stage: Stage) -> Self {
         let trusted = TrustList::of(anchor);
         Self(Arc::new(Inner {
@@ -84,8 +97,9 @@ impl MutualTls {
         }))
     }
 
-    /// New connections show this certificate. Open ones stay, because a closed one would start elections.
-    pub fn renew(&self, identity: &Identity) {
+    /// Replaces the certificate for new connections. Open ones stay, because closing them would
+    /// start elections.
+    pub fn renew/*>set_identity*/(&self, identity: &Identity) {
         let trusted = &self.0.trusted;
         let client = peer_config(trusted, identity);
         self.0.connector.replace_config(client);
@@ -93,11 +107,13 @@ impl MutualTls {
         self.0.acceptor.replace_config(server);
     }
 
+    /// Returns the trusted authorities, which the caller may replace.
     pub fn trusted(&self) -> &TrustList {
         &self.0.trusted
     }
 
-    /// Whether this node is about to form a new cluster with others, and has heard of no existing one.
+    /// Returns whether this node is about to form a new cluster with others, and has found no
+    /// existing one.
     pub fn is_forming(&self) -> bool {
         self.with(|state| state.is_forming)
     }
@@ -110,42 +126,43 @@ impl MutualTls {
         self.with(|state| state.stage)
     }
 
-    /// Asks for a stage. It counts only from [`MutualTls::advance`] on.
-    pub fn want(&self, stage: Stage) {
+    /// Requests a stage. It takes effect only with [`MutualTls::advance`].
+    pub fn want/*>request_stage*/(&self, stage: Stage) {
         self.with(|state| state.wanted = state.wanted.max(stage));
     }
 
-    /// The stage that was asked for since the last call, if this node isn't there yet.
-    pub fn take_wanted(&self) -> Option<Stage> {
+    /// Returns the stage that was requested since the last call, unless this node has reached it.
+    pub fn take_wanted/*>take_requested_stage*/(&self) -> Option<Stage> {
         self.with(|state| {
-            Some(std::mem::take(&mut state.wanted)).filter(|wanted| *wanted > state.stage)
+            Some(std::mem::take(&mut state.wanted)).filter(|requested| *requested > state.stage)
         })
     }
 
-    /// The caller has stored this stage durably.
+    /// Puts a later stage into effect. The caller must have stored it durably.
     pub fn advance(&self, stage: Stage) {
         self.with(|state| state.stage = state.stage.max(stage));
     }
 
-    /// The connections without TLS that this node's cores have made, or are making. From [`Stage::Dial`] on it only
-    /// falls.
+    /// Returns the number of outgoing plaintext connections, open or being dialed. From
+    /// [`Stage::Dial`] on, it only falls.
     pub fn plain_links(&self) -> u32 {
         self.with(|state| state.plain_links)
     }
 
-    /// Who answers requests. It is called on any thread, and must not block. A reply that takes 2 s is dropped.
+    /// Sets the handler of security requests. The handler is called on any thread, and must not
+    /// block. A reply that takes 2 s is dropped.
     ///
     /// # Panics
     /// If it is called twice.
-    pub fn attend(
+    pub fn attend/*>set_request_handler*/(
         &self,
-        requests: impl Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync + 'static,
+        handler: impl Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync + 'static,
     ) {
-        assert!(self.0.requests.set(Box::new(requests)).is_ok());
+        assert!(self.0.requests.set(Box::new(handler)).is_ok());
     }
 
-    /// None before [`MutualTls::attend`].
-    pub(crate) async fn answer(&self, requester: Requester, request: Vec<u8>) -> Option<Vec<u8>> {
+    /// Runs the handler, and returns its reply. `None` before [`MutualTls::attend`].
+    pub(crate) async fn answer/*>handle_request*/(&self, requester: Requester, request: Vec<u8>) -> Option<Vec<u8>> {
         Some(self.0.requests.get()?(requester, request).await)
     }
 
@@ -157,9 +174,10 @@ impl MutualTls {
         &self.0.connector
     }
 
-    /// None if this node dials with TLS. One lock covers the look and the count: otherwise the node could confirm
-    /// [`Stage::Dial`] between the two.
-    pub(crate) fn plain_link(&self) -> Option<PlainLink> {
+    /// Counts a new plaintext connection, or returns `None` if this node dials with TLS. One lock
+    /// covers the check and the count. Otherwise the node could confirm [`Stage::Dial`] between the
+    /// two.
+    pub(crate) fn plain_link/*>try_dial_plaintext*/(&self) -> Option<PlainLink> {
         self.with(|state| {
             let is_plain = state.stage < Stage::Dial;
             state.plain_links += u32::from(is_plain);
@@ -167,8 +185,8 @@ impl MutualTls {
         })
     }
 
-    fn with<O>(&self, look: impl FnOnce(&mut State) -> O) -> O {
-        look(&mut self.0.state.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<O>(&self, visit: impl FnOnce(&mut State) -> O) -> O {
+        visit(&mut self.0.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

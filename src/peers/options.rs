@@ -1,31 +1,33 @@
-//! The bounds of one core's connections with its peers.
+//! The limits of one core's connections with its peers.
 
 use crate::frame::COUNTER;
 use crate::inbox::CHUNK_BYTES;
 use crate::receiver::Lane;
 
-/// The buffers of one connection between frames.
-pub const CONNECTION_BYTES: u64 = CHUNK_BYTES as u64;
-/// What TLS adds to one connection: the records that are being decrypted, or encrypted and sent.
+/// The memory that one connection keeps between frames.
+pub const CONNECTION_BYTES/*>CONNECTION_BUFFER_BYTES*/: u64 = CHUNK_BYTES as u64;
+/// The memory that TLS adds to one connection, for the records being decrypted or encrypted.
 pub const TLS_CONNECTION_BYTES: u64 = 320 << 10;
-/// Holds the longest batch that Kafka's protocol can carry, with what surrounds it in a frame.
+/// The limit for long bulk frames: the largest batch that Kafka's protocol can carry, plus its
+/// envelope.
 const LONG_FRAME_BYTES_MAX: u32 = (1 << 31) + (16 << 20);
 const _: () = assert!(LONG_FRAME_BYTES_MAX < COUNTER);
 
-/// Of one core. What a receiver holds of another node, and what waits for a core of one, may exceed
-/// its bound by one frame that is alone: so every frame fits at some time.
+/// The limits of one core's peer transport. A single frame may exceed a memory limit if nothing
+/// else is counted against it, so every frame fits eventually.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Options {
-    /// The longest frame that every node takes.
+pub struct Options/*>TransportOptions*/ {
+    /// The size of the largest frame that every node accepts.
     pub frame_bytes_max: u32,
-    /// Between nodes that know this version, a bulk frame may be as long as any batch. An older node would close the
-    /// connection, and with it hold up all other frames.
+    /// The first protocol version in which a bulk frame may be as long as any batch. An older node
+    /// would close the connection, which would delay all other frames.
     pub long_frames_version: Option<u16>,
-    /// Bulk frames of one node that have arrived, or are arriving, and whose [`crate::Held`] lives.
-    pub held_bytes_max: u64,
-    /// Frames that wait for one core on one lane.
+    /// The memory for bulk frames from one node. A frame counts from its header until its
+    /// [`crate::Held`] is dropped.
+    pub held_bytes_max/*>received_bulk_bytes_max*/: u64,
+    /// The capacity of the send queue to one remote core, per traffic class.
     pub queue_bytes_max: u64,
-    /// Connections that others have made to this core. There are two for each core of another node.
+    /// The limit on incoming connections. Each core of another node opens up to two.
     pub connections_max: u32,
 }
 
@@ -42,10 +44,10 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The longest frame to or from a node whose highest version is `version`.
-    pub(crate) fn frame_bytes_max_with(&self, version: u16, lane: Lane) -> u32 {
+    /// Returns the size of the largest frame to or from a node whose highest version is `version`.
+    pub(crate) fn frame_bytes_max_with/*>frame_bytes_max_for*/(&self, version: u16, class: Lane) -> u32 {
         match self.long_frames_version {
-            Some(since) if version >= since && lane == Lane::Bulk => LONG_FRAME_BYTES_MAX,
+            Some(since) if version >= since && class == Lane::Bulk => LONG_FRAME_BYTES_MAX,
             _ => self.frame_bytes_max,
         }
     }

@@ -1,4 +1,4 @@
-//! What waits to be sent to one core on one lane.
+//! The queue of frames for one remote core and traffic class.
 
 use std::collections::VecDeque;
 
@@ -7,28 +7,36 @@ use corelog_base::Gathered;
 
 use crate::frame::{HEADER_BYTES, header_of_summed};
 
-/// One send carries at most so many bytes, unless a single frame is longer.
+/// The most bytes in one send, unless a single frame is longer.
 const SEND_BYTES_MAX: u64 = 1 << 20;
-/// What a frame costs in memory beside its bytes. So frames without bytes have a bound, too.
-pub(crate) const FRAME_COST_BYTES: u64 = 128;
-/// Shorter frames are copied: the kernel takes one slice faster than several.
-const COPIED_BYTES: u32 = 1024;
+/// The memory charged per queued frame in addition to its payload. It also bounds the number of
+/// empty frames.
+pub(crate) const FRAME_COST_BYTES/*>FRAME_OVERHEAD_BYTES*/: u64 = 128;
+/// Frames up to this size are copied into one buffer, because the kernel sends one slice faster
+/// than several.
+const COPIED_BYTES/*>COPIED_FRAME_BYTES_MAX*/: u32 = 1024;
+/// The size of the buffer for headers and copied frames.
 const SCRATCH_BYTES: usize = 16 << 10;
 const _: () = assert!(HEADER_BYTES + (COPIED_BYTES as usize) < SCRATCH_BYTES);
 
-struct Waiting {
+/// The payload of a frame that waits to be sent.
+struct Waiting/*>QueuedFrame*/ {
     parts: Gathered,
+    /// The total length of `parts`.
     bytes: u32,
 }
 
-pub(crate) struct Outbox {
+/// A bounded queue of outgoing frames, which batches them into vectored sends.
+pub(crate) struct Outbox/*>SendQueue*/ {
     frames: VecDeque<Waiting>,
-    /// Of frames that wait, and of those that are being sent.
-    bytes: u64,
+    /// The memory charged for the queued frames and for the batch being sent.
+    bytes/*>used_bytes*/: u64,
+    /// The memory charged for the batch being sent.
     sending_bytes: u64,
+    /// The number of frames in the batch being sent.
     sending_frames: u64,
     bytes_max: u64,
-    /// Where headers and copies are written; used again once they are sent.
+    /// The buffer for headers and copied frames. It is reused once they are sent.
     scratch: BytesMut,
 }
 
@@ -44,8 +52,8 @@ impl Outbox {
         }
     }
 
-    /// Takes a frame of so many bytes. False if too much waits already; a frame that is alone
-    /// always fits.
+    /// Queues a frame of `bytes` bytes, or returns false if the queue is full. An empty queue
+    /// accepts a frame of any size.
     #[must_use]
     pub(crate) fn push(&mut self, parts: Gathered, bytes: u32) -> bool {
         let cost = u64::from(bytes) + FRAME_COST_BYTES;
@@ -65,8 +73,8 @@ impl Outbox {
         self.frames.is_empty()
     }
 
-    /// The next frames for one gathered send; [`Outbox::sent`] follows.
-    pub(crate) fn take(&mut self) -> Vec<Bytes> {
+    /// Encodes the next frames for one vectored send. Call [`Outbox::sent`] afterwards.
+    pub(crate) fn take/*>take_batch*/(&mut self) -> Vec<Bytes> {
         debug_assert_eq!(self.sending_frames, 0);
         let mut parts = Vec::new();
         while let Some(frame) = self.frames.front() {
@@ -84,7 +92,9 @@ impl Outbox {
         parts
     }
 
-    fn lay_out(&mut self, frame: Waiting, parts: &mut Vec<Bytes>) {
+    /// Appends a frame with its header to the batch. A small payload is copied, and a large one is
+    /// shared.
+    fn lay_out/*>encode_frame*/(&mut self, frame: Waiting, parts: &mut Vec<Bytes>) {
         let header = header_of_summed(frame.bytes, frame.parts.crc());
         let is_copied = frame.bytes <= COPIED_BYTES;
         let copied = if is_copied { frame.bytes as usize } else { 0 };
@@ -104,21 +114,21 @@ impl Outbox {
         }
     }
 
-    /// What was written to the scratch is a part of its own.
-    fn cut(&mut self, parts: &mut Vec<Bytes>) {
+    /// Moves the contents of the scratch buffer to `parts`, as one part.
+    fn cut/*>flush_scratch*/(&mut self, parts: &mut Vec<Bytes>) {
         if !self.scratch.is_empty() {
             parts.push(self.scratch.split().freeze());
         }
     }
 
-    /// What was taken last has left. Returns how many frames that were.
-    pub(crate) fn sent(&mut self) -> u64 {
+    /// Releases the capacity of the last batch, and returns its number of frames.
+    pub(crate) fn sent/*>finish_batch*/(&mut self) -> u64 {
         self.bytes -= std::mem::take(&mut self.sending_bytes);
         std::mem::take(&mut self.sending_frames)
     }
 
-    /// How many frames are in it, with those that are being sent.
-    pub(crate) fn frames(&self) -> u64 {
+    /// Returns the number of queued frames, including the batch being sent.
+    pub(crate) fn frames/*>frame_count*/(&self) -> u64 {
         self.sending_frames + self.frames.len() as u64
     }
 }

@@ -11,19 +11,19 @@ fn parts(byte: u8, lengths: &[usize]) -> (Gathered, u32) {
     )
 }
 
-fn frames(sent: &[Bytes]) -> Vec<Bytes> {
-    let mut inbox = Inbox::new(u32::MAX - 1);
-    inbox.put(sent.concat().as_slice().into());
+fn frames/*>decode_frames*/(sent: &[Bytes]) -> Vec<Bytes> {
+    let mut decoder = Inbox::new(u32::MAX - 1);
+    decoder.put(sent.concat().as_slice().into());
     let mut frames = Vec::new();
-    while let Some(Next::Frame(length)) = inbox.next().unwrap() {
-        frames.push(inbox.frame(length).unwrap().expect("all of it was sent"));
+    while let Some(Next::Frame(length)) = decoder.next().unwrap() {
+        frames.push(decoder.frame(length).unwrap().expect("all of it was sent"));
     }
     frames
 }
 
 #[test]
 fn one_send_takes_all_that_has_gathered() {
-    let mut outbox = Outbox::new(1 << 20);
+    let mut queue = Outbox::new(1 << 20);
     let lengths: [&[usize]; 6] = [
         &[10],
         &[],
@@ -34,71 +34,71 @@ fn one_send_takes_all_that_has_gathered() {
     ];
     for (byte, lengths) in (0..).zip(lengths) {
         let (parts, bytes) = parts(byte, lengths);
-        assert!(outbox.push(parts, bytes));
+        assert!(queue.push(parts, bytes));
     }
-    let large = outbox.frames[2].parts[0].as_ptr();
-    let sent = outbox.take();
-    assert!(outbox.is_empty());
+    let large = queue.frames[2].parts[0].as_ptr();
+    let sent = queue.take();
+    assert!(queue.is_empty());
     assert!(
         sent.iter().any(|part| part.as_ptr() == large),
         "it is not copied"
     );
-    // Headers and short frames stand together between the longer ones.
+    // Headers and short frames share one part between the longer frames.
     assert_eq!(sent.iter().filter(|part| !part.is_empty()).count(), 6);
     for ((byte, lengths), frame) in (0..).zip(lengths).zip(frames(&sent)) {
         assert_eq!(frame, vec![byte; lengths.iter().sum()]);
     }
-    assert_eq!(outbox.sent(), 6);
-    assert!(outbox.take().is_empty());
+    assert_eq!(queue.sent(), 6);
+    assert!(queue.take().is_empty());
 }
 
 #[test]
 fn what_waits_is_bounded_until_it_has_left() {
-    let mut outbox = Outbox::new(10_000);
-    let push = |outbox: &mut Outbox, length| {
+    let mut queue = Outbox::new(10_000);
+    let push = |queue: &mut Outbox, length| {
         let (parts, bytes) = parts(1, &[length]);
-        outbox.push(parts, bytes)
+        queue.push(parts, bytes)
     };
     assert!(
-        push(&mut outbox, 50_000),
+        push(&mut queue, 50_000),
         "a frame that is alone always fits"
     );
-    assert!(!push(&mut outbox, 0));
-    outbox.take();
-    assert!(!push(&mut outbox, 0), "it is still memory while it is sent");
-    outbox.sent();
-    let count = (0..).take_while(|_| push(&mut outbox, 0)).count();
+    assert!(!push(&mut queue, 0));
+    queue.take();
+    assert!(!push(&mut queue, 0), "it is still memory while it is sent");
+    queue.sent();
+    let count = (0..).take_while(|_| push(&mut queue, 0)).count();
     assert_eq!(count as u64, 10_000 / FRAME_COST_BYTES);
-    assert_eq!(outbox.frames(), count as u64);
+    assert_eq!(queue.frames(), count as u64);
 }
 
 #[test]
 fn a_send_has_a_bound() {
-    let mut outbox = Outbox::new(100 << 20);
+    let mut queue = Outbox::new(100 << 20);
     for length in [700_000, 700_000, 300_000, 5 << 20, 10] {
         let (parts, bytes) = parts(1, &[length]);
-        assert!(outbox.push(parts, bytes));
+        assert!(queue.push(parts, bytes));
     }
     let mut counts = Vec::new();
-    while !outbox.is_empty() {
-        let sent = outbox.take();
+    while !queue.is_empty() {
+        let sent = queue.take();
         counts.push(frames(&sent).len());
-        assert_eq!(outbox.sent(), *counts.last().unwrap() as u64);
+        assert_eq!(queue.sent(), *counts.last().unwrap() as u64);
     }
     assert_eq!(counts, [1, 2, 1, 1]);
 }
 
 #[test]
 fn the_memory_of_headers_serves_again() {
-    let mut outbox = Outbox::new(1 << 20);
-    let mut places = std::collections::BTreeSet::new();
+    let mut queue = Outbox::new(1 << 20);
+    let mut buffers = std::collections::BTreeSet::new();
     for _ in 0..10_000 {
         let (parts, bytes) = parts(1, &[100]);
-        assert!(outbox.push(parts, bytes));
-        let sent = outbox.take();
-        places.insert(sent[0].as_ptr() as usize / SCRATCH_BYTES);
+        assert!(queue.push(parts, bytes));
+        let sent = queue.take();
+        buffers.insert(sent[0].as_ptr() as usize / SCRATCH_BYTES);
         drop(sent);
-        outbox.sent();
+        queue.sent();
     }
-    assert!(places.len() <= 4, "{}", places.len());
+    assert!(buffers.len() <= 4, "{}", buffers.len());
 }

@@ -1,4 +1,4 @@
-//! One core's end of the way to other nodes.
+//! One core's endpoint of the transport between nodes.
 
 use std::cell::OnceCell;
 use std::io;
@@ -26,8 +26,8 @@ use crate::receiver::{Dropped, Lane, Reach, Receiver, Sent};
 use crate::refusal::Refusal;
 use crate::relay::Relays;
 
-/// Clones are the same end.
-pub struct Peers(pub(crate) Rc<Inner>);
+/// One core's endpoint for exchanging frames with the cores of other nodes. Clones share it.
+pub struct Peers/*>PeerEndpoint*/(pub(crate) Rc<Inner>);
 
 impl Clone for Peers {
     fn clone(&self) -> Self {
@@ -35,28 +35,35 @@ impl Clone for Peers {
     }
 }
 
-pub(crate) struct Inner {
+/// The state of a [`Peers`], which its tasks share.
+pub(crate) struct Inner/*>EndpointInner*/ {
     pub(crate) rt: Runtime,
-    pub(crate) me: Me,
+    pub(crate) me/*>local*/: Me,
     pub(crate) options: Options,
-    /// None before [`Peers::attach`]; then nobody is let in.
+    /// The consumer of received frames. `None` before [`Peers::attach`], and peers are refused
+    /// until then.
     receiver: Shared<Option<Rc<dyn Receiver>>>,
-    /// No borrow of it is held while the receiver is called.
-    pub(crate) nodes: Shared<Nodes>,
-    /// Empty if this core connects to all cores by itself.
+    /// The state of other nodes and connections. It is never borrowed while the receiver is called.
+    pub(crate) nodes/*>table*/: Shared<Nodes>,
+    /// The mailboxes for sharing connections among local cores. Empty if this core always connects
+    /// directly.
     pub(crate) relays: OnceCell<Relays>,
-    /// Empty if this node has no certificate.
+    /// The node's TLS state. Empty if it has no certificate.
     pub(crate) tls: OnceCell<MutualTls>,
-    listening: SocketAddr,
-    /// End what runs as long as this end is open.
-    no_accepts: Notify,
-    no_sweeps: Notify,
-    no_carrying: Notify,
+    listening/*>listen_address*/: SocketAddr,
+    /// Ends the task that accepts connections.
+    no_accepts/*>stop_accepting*/: Notify,
+    /// Ends the task that schedules heartbeats.
+    no_sweeps/*>stop_ticking*/: Notify,
+    /// Ends the task that sends the frames of other cores.
+    no_carrying/*>stop_relaying*/: Notify,
+    /// Tracks the tasks that [`Peers::close`] waits for.
     gate: Gate,
 }
 
-/// The receiver may own this end. So it goes with the end's tasks, also if a simulated kill drops them.
-struct Detaches(Rc<Inner>);
+/// Drops the receiver together with the endpoint's tasks, even on a simulated kill. The receiver
+/// may own the endpoint, which would be a reference cycle.
+struct Detaches/*>DetachOnDrop*/(Rc<Inner>);
 
 impl Drop for Detaches {
     fn drop(&mut self) {
@@ -65,14 +72,14 @@ impl Drop for Detaches {
 }
 
 impl Peers {
-    /// Listens until [`Peers::close`]. This core can send and answer questions at once; other nodes are
-    /// let in from [`Peers::attach`] on.
+    /// Starts to listen, until [`Peers::close`]. The core can send and respond to queries at once.
+    /// It accepts frames only after [`Peers::attach`].
     ///
     /// # Errors
     /// If the address cannot be listened on.
     pub fn open(
         rt: Runtime,
-        me: Me,
+        local: Me,
         listen: SocketAddr,
         options: Options,
     ) -> BoxFuture<'static, io::Result<Self>> {
@@ -80,7 +87,7 @@ impl Peers {
             let listener = rt.listen(listen).await?;
             let inner = Rc::new(Inner {
                 rt,
-                me,
+                me: local,
                 options,
                 receiver: Shared::new(None),
                 nodes: Shared::new(Nodes::new(options)),
@@ -96,60 +103,62 @@ impl Peers {
             inner.spawn(async move {
                 or(accepting.no_accepts.notified(), accepting.accept(&listener)).await;
             });
-            let detaches = Detaches(Rc::clone(&inner));
+            let guard = Detaches(Rc::clone(&inner));
             inner.spawn(async move {
-                let Detaches(sweeping) = &detaches;
-                or(sweeping.no_sweeps.notified(), sweeping.sweep()).await;
+                let Detaches(ticking) = &guard;
+                or(ticking.no_sweeps.notified(), ticking.sweep()).await;
             });
             Ok(Self(inner))
         })
     }
 
-    /// Lets other nodes in. The receiver is told what they send, and first which nodes can be reached
-    /// already. It may own this end: [`Peers::close`] lets it go.
+    /// Starts to accept frames, and delivers them to `receiver`. It first reports each node whose
+    /// reachability is known. The receiver may own this endpoint: [`Peers::close`] drops it.
     pub fn attach(&self, receiver: impl Receiver) {
         let receiver: Rc<dyn Receiver> = Rc::new(receiver);
         self.0.receiver.with(|slot| *slot = Some(receiver));
-        let known = self.0.nodes.with(|nodes| nodes.reaches());
-        for (node, reach) in known {
-            self.0.changed(node, Some(reach));
+        let known = self.0.nodes.with(|table| table.reaches());
+        for (node, reachability) in known {
+            self.0.changed(node, Some(reachability));
         }
     }
 
-    /// Where this core listens.
+    /// Returns the address on which this core listens.
     pub fn address(&self) -> SocketAddr {
         self.0.listening
     }
 
-    /// Where a node is; replaces what was known, but for the incarnation if that one took the place of this one.
-    /// Connections of another incarnation end.
-    pub fn know(&self, node: NodeId, place: Place) {
-        self.know_any_of(node, place, Vec::new());
+    /// Replaces a node's address, core count and incarnation. A known later incarnation is kept.
+    /// Connections with any other incarnation are closed.
+    pub fn know/*>set_location*/(&self, node: NodeId, location: Place) {
+        self.know_any_of(node, location, Vec::new());
     }
 
-    /// As [`Peers::know`], for a node that may listen at one of the `alternatives` instead. All are tried in turn.
-    pub fn know_any_of(&self, node: NodeId, place: Place, alternatives: Vec<SocketAddr>) {
-        let (outdated, links) = self.0.nodes.with(|nodes| {
-            nodes.node(node).alternatives = alternatives;
-            let outdated = nodes.know(node, place);
-            let links: Vec<Link> = nodes.node(node).links.values().cloned().collect();
+    /// Like [`Peers::know`], for a node that may listen at one of the `alternatives` instead. All
+    /// addresses are tried in turn.
+    pub fn know_any_of/*>set_location_with_alternatives*/(&self, node: NodeId, location: Place, alternatives: Vec<SocketAddr>) {
+        let (outdated, links) = self.0.nodes.with(|table| {
+            table.node(node).alternatives = alternatives;
+            let outdated = table.know(node, location);
+            let links: Vec<Link> = table.node(node).links.values().cloned().collect();
             (outdated, links)
         });
-        outdated.iter().for_each(|pulse| pulse.stop.notify());
+        outdated.iter().for_each(|liveness| liveness.stop.notify());
         links.iter().for_each(Link::revive);
     }
 
-    /// Takes part in what the node's other cores know. Called before this core knows anybody.
-    pub fn share(&self, directories: &Directories) {
-        let directories = directories.clone();
-        self.0.nodes.with(|nodes| nodes.directories = directories);
+    /// Makes this core use the registry that the node's cores share. Call it before any location is
+    /// set.
+    pub fn share/*>set_registry*/(&self, registry: &Directories) {
+        let registry = registry.clone();
+        self.0.nodes.with(|table| table.directories = registry);
     }
 
-    /// Gives this core the node's certificate. Called right after [`Peers::open`], before anything is awaited.
+    /// Sets the node's TLS state. Call it right after [`Peers::open`], before any await.
     ///
     /// # Panics
     /// If it is called twice.
-    pub fn secure(&self, tls: &MutualTls) {
+    pub fn secure/*>set_tls*/(&self, tls: &MutualTls) {
         assert!(self.0.tls.set(tls.clone()).is_ok());
     }
 
@@ -157,7 +166,7 @@ impl Peers {
     ///
     /// # Panics
     /// If it is called twice.
-    pub fn relay(&self, relays: &Relays) {
+    pub fn relay/*>set_relays*/(&self, relays: &Relays) {
         assert!(self.0.relays.set(relays.clone()).is_ok());
         relays.open(self.0.me.core);
         let inner = Rc::clone(&self.0);
@@ -167,64 +176,65 @@ impl Peers {
         });
     }
 
-    /// Whether the last attempt to connect with some core of a node has failed: the node may be elsewhere.
-    pub fn fails(&self, node: NodeId) -> bool {
-        self.0.nodes.with(|nodes| {
-            let node = nodes.nodes.get(&node);
+    /// Returns whether the last attempt to connect to some core of `node` has failed. The node may
+    /// have moved.
+    pub fn fails/*>has_connect_failed*/(&self, node: NodeId) -> bool {
+        self.0.nodes.with(|table| {
+            let node = table.nodes.get(&node);
             node.is_some_and(|node| node.links.values().any(Link::fails))
         })
     }
 
-    /// See [`Directories::introduce`].
-    pub fn introduce(&self, about: Introduction) {
+    /// Sets this node's response to identity queries. See [`Directories::introduce`].
+    pub fn introduce/*>set_introduction*/(&self, introduction: Introduction) {
         self.0
             .nodes
-            .with(|nodes| nodes.directories.introduce(about));
+            .with(|table| table.directories.introduce(introduction));
     }
 
-    /// Sends the parts as one frame to a core of another node. Never blocks. What is dropped is
-    /// counted, and the log says when that begins and when it ends.
-    pub fn send(&self, to: NodeId, core: CoreId, lane: Lane, parts: impl Into<Gathered>) -> Sent {
+    /// Sends `parts` as one frame to a core of another node. Never blocks. Dropped frames are
+    /// counted, and the start and end of an outage are logged.
+    pub fn send(&self, to: NodeId, core: CoreId, class: Lane, parts: impl Into<Gathered>) -> Sent {
         let target = Target {
             node: to,
             core,
-            lane,
+            lane: class,
         };
         let sent = self.0.route(target, parts.into());
-        if let Sent::Dropped(why) = sent {
-            self.0.dropped(to, 1, why);
+        if let Sent::Dropped(reason) = sent {
+            self.0.dropped(to, 1, reason);
         }
         sent
     }
 
-    /// What has travelled to and from each node that this core has heard of.
-    pub fn counts(&self) -> Vec<(NodeId, Counts)> {
-        self.0.nodes.with(|nodes| {
-            let counts = |node: &crate::nodes::Node| node.ledger.with(|ledger| ledger.counts);
-            let nodes = nodes.nodes.iter();
-            nodes.map(|(id, node)| (*id, counts(node))).collect()
+    /// Returns this core's traffic counters for each known node.
+    pub fn counts/*>traffic*/(&self) -> Vec<(NodeId, Counts)> {
+        self.0.nodes.with(|table| {
+            let counts = |node: &crate::nodes::Node| node.ledger.with(|traffic| traffic.counts);
+            let entries = table.nodes.iter();
+            entries.map(|(id, node)| (*id, counts(node))).collect()
         })
     }
 
-    /// Ends all connections and waits until they have ended. What waits to be sent is dropped, and
-    /// the receiver is told nothing more.
+    /// Closes all connections, and waits for their tasks. Queued frames are dropped, and the
+    /// receiver gets no more calls.
     pub async fn close(&self) {
-        let (links, strangers, pulses) = self.0.nodes.with(|nodes| {
-            nodes.closed = true;
-            let all = nodes.nodes.values().flat_map(|node| node.links.values());
-            let links: Vec<Link> = all.cloned().collect();
-            let strangers: Vec<Notify> = nodes
+        let (links, handshakes, connections) = self.0.nodes.with(|table| {
+            table.closed = true;
+            let all_links = table.nodes.values().flat_map(|node| node.links.values());
+            let links: Vec<Link> = all_links.cloned().collect();
+            let handshakes: Vec<Notify> = table
                 .strangers
                 .values()
                 .map(|(_, stop)| stop.clone())
                 .collect();
-            (links, strangers, nodes.pulses())
+            (links, handshakes, table.pulses())
         });
         self.0.stop_carrying();
         self.0.no_carrying.notify();
         links.iter().for_each(Link::close);
-        strangers.iter().for_each(Notify::notify);
-        pulses.iter().for_each(|(_, pulse)| pulse.stop.notify());
+        handshakes.iter().for_each(Notify::notify);
+        connections.iter().for_each(|(_, liveness)| liveness.stop.notify());
         self.0.no_accepts.notify();
         self.0.no_sweeps.notify();
         self.0.gate.close().await;
@@ -232,7 +242,7 @@ impl Peers {
 }
 
 impl Inner {
-    /// Runs a task that [`Peers::close`] waits for; dropped if that was called.
+    /// Spawns a task that [`Peers::close`] waits for. After the close, the task is dropped instead.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         if let Some(pass) = self.gate.enter() {
             self.rt.spawn(async move {
@@ -242,162 +252,168 @@ impl Inner {
         }
     }
 
-    /// Who is told what happens; none before this core lets others in.
+    /// Returns the receiver, or `None` before [`Peers::attach`].
     pub(crate) fn receiver(&self) -> Option<Rc<dyn Receiver>> {
         self.receiver.with(|receiver| receiver.clone())
     }
 
-    /// See [`Directories::age`].
-    pub(crate) fn age<O>(&self, visit: impl FnOnce(&mut Age) -> O) -> Option<O> {
-        self.nodes.with(|nodes| nodes.directories.age(visit))
+    /// Calls `visit` with the node's age counters. `None` until they are loaded.
+    pub(crate) fn age/*>with_age*/<O>(&self, visit: impl FnOnce(&mut Age) -> O) -> Option<O> {
+        self.nodes.with(|table| table.directories.age(visit))
     }
 
-    /// See [`Age::is_overtaken`].
-    pub(crate) fn is_overtaken(&self) -> bool {
+    /// Returns whether the data directory was found outdated after startup.
+    pub(crate) fn is_overtaken/*>needs_restart*/(&self) -> bool {
         self.age(|age| age.is_overtaken()) == Some(true)
     }
 
-    /// The way to a core, made when it is first needed.
+    /// Returns the link to a core. At the first use, it creates the link and spawns its task.
     pub(crate) fn link(self: &Rc<Self>, to: Target) -> Result<Link, Dropped> {
-        let (link, is_new) = self.nodes.with(|nodes| nodes.link(to))?;
+        let (link, is_new) = self.nodes.with(|table| table.link(to))?;
         if is_new {
-            let driving = Rc::clone(self).drive(to, link.clone());
-            self.spawn(driving);
+            let task = Rc::clone(self).drive(to, link.clone());
+            self.spawn(task);
         }
         Ok(link)
     }
 
-    /// A connection with a core that has proven itself is up. Returns its number.
-    pub(crate) fn rise(&self, hello: &Hello, way: Way, pulse: &Pulse) -> Result<u64, Refusal> {
-        let (outlived, reach) = self.nodes.with(|nodes| {
-            let outlived = nodes.outlived(hello);
-            let reach = if outlived.is_empty() {
+    /// Registers an authenticated connection, closes those that it supersedes, and reports the node
+    /// as connected. Returns the connection's id.
+    pub(crate) fn rise/*>register_connection*/(&self, hello: &Hello, direction: Way, liveness: &Pulse) -> Result<u64, Refusal> {
+        let (stale, reachability) = self.nodes.with(|table| {
+            let stale = table.outlived(hello);
+            let reachability = if stale.is_empty() {
                 None
             } else {
-                nodes.missed(hello.node)
+                table.missed(hello.node)
             };
-            (outlived, reach)
+            (stale, reachability)
         });
-        outlived.iter().for_each(|pulse| pulse.stop.notify());
-        self.changed(hello.node, reach);
-        let risen = self
+        stale.iter().for_each(|liveness| liveness.stop.notify());
+        self.changed(hello.node, reachability);
+        let added = self
             .nodes
-            .with(|nodes| nodes.up(hello, way, pulse.clone()))?;
-        // A link replaces its own connection, and has one `stop` for both.
-        if let (Some(replaced), Way::In) = (risen.replaced, way) {
+            .with(|table| table.up(hello, direction, liveness.clone()))?;
+        // Don't stop a replaced outgoing connection: its link has one `stop` for the old and the
+        // new one.
+        if let (Some(replaced), Way::In) = (added.replaced, direction) {
             replaced.stop.notify();
         }
-        risen.links.iter().for_each(Link::revive);
-        self.changed(hello.node, risen.reach);
-        Ok(risen.id)
+        added.links.iter().for_each(Link::revive);
+        self.changed(hello.node, added.reach);
+        Ok(added.id)
     }
 
-    /// A connection has ended.
-    pub(crate) fn fall(self: &Rc<Self>, key: Key, id: u64) {
-        let reach = self.nodes.with(|nodes| nodes.down(key, id));
-        if reach.is_some() {
+    /// Removes a closed connection. If it was the node's last, reports the node as lost and
+    /// redials.
+    pub(crate) fn fall/*>unregister_connection*/(self: &Rc<Self>, key: Key, id: u64) {
+        let reachability = self.nodes.with(|table| table.down(key, id));
+        if reachability.is_some() {
             self.look_for(key.0);
         }
-        self.changed(key.0, reach);
+        self.changed(key.0, reachability);
     }
 
-    /// Nothing connects this core with a node. It tries the first core there, which every node has.
-    pub(crate) fn look_for(self: &Rc<Self>, node: NodeId) {
-        // A node that nobody has told the place of is not looked for.
+    /// Requests a connection to core 0 of `node`, to find out whether the node is reachable.
+    pub(crate) fn look_for/*>probe*/(self: &Rc<Self>, node: NodeId) {
+        // A node without a known address can't be probed.
         if let Ok(link) = self.link(Target::first(node)) {
             link.want();
         }
     }
 
-    pub(crate) fn changed(&self, node: NodeId, reach: Option<Reach>) {
-        if let Some(reach) = reach
-            && !self.nodes.with(|nodes| nodes.closed)
+    /// Passes a change of reachability, if there is one, to the receiver.
+    pub(crate) fn changed/*>notify_reachability*/(&self, node: NodeId, reachability: Option<Reach>) {
+        if let Some(reachability) = reachability
+            && !self.nodes.with(|table| table.closed)
             && let Some(receiver) = self.receiver()
         {
-            tracing::debug!(%node, ?reach, "a peer");
-            receiver.changed(node, reach);
+            tracing::debug!(%node, reach = ?reachability, "a peer's reachability has changed");
+            receiver.changed(node, reachability);
         }
     }
 
-    /// Frames for a node were queued, and may not arrive. So many have surely not left.
-    pub(crate) fn lost(&self, node: NodeId, frames: u64) {
+    /// Notifies all senders that frames queued for `node` may not arrive. `frames` is the number
+    /// that were certainly not sent.
+    pub(crate) fn lost/*>report_lost_frames*/(&self, node: NodeId, frames: u64) {
         self.dropped(node, frames, Dropped::Unreachable);
         self.doubt_carried(node);
-        if !self.nodes.with(|nodes| nodes.closed)
+        if !self.nodes.with(|table| table.closed)
             && let Some(receiver) = self.receiver()
         {
             receiver.lost(node);
         }
     }
 
-    /// Counts what was not sent.
-    pub(crate) fn dropped(&self, node: NodeId, frames: u64, why: Dropped) {
-        let ledger = self.nodes.with(|nodes| nodes.node(node).ledger.clone());
-        if ledger.with(|ledger| ledger.dropped(frames)) {
-            tracing::info!(%node, ?why, "messages for a node are dropped from now on");
+    /// Counts frames that were not sent, and logs the start of an outage.
+    pub(crate) fn dropped/*>record_dropped*/(&self, node: NodeId, frames: u64, reason: Dropped) {
+        let traffic = self.nodes.with(|table| table.node(node).ledger.clone());
+        if traffic.with(|traffic| traffic.dropped(frames)) {
+            tracing::info!(%node, why = ?reason, "messages for a node are dropped from now on");
         }
     }
 
-    /// Says why two nodes do not talk, once for each cause.
-    pub(crate) fn tell_refusal(
+    /// Logs a refused connection, once per address, node and reason.
+    pub(crate) fn tell_refusal/*>log_refusal*/(
         &self,
         address: Option<SocketAddr>,
         node: Option<NodeId>,
-        why: Refusal,
+        refusal: Refusal,
     ) {
         let Some(address) = address else {
             return;
         };
-        if why == Refusal::Starting {
-            // Every restart has such a moment.
-            return tracing::debug!(%address, "no connection with a peer yet: {why}");
+        if refusal == Refusal::Starting {
+            // This happens briefly at every restart.
+            return tracing::debug!(%address, "no connection with a peer yet: {refusal}");
         }
-        let is_news = self
+        let is_new = self
             .nodes
-            .with(|nodes| nodes.told.tell(address.ip(), node, why));
+            .with(|table| table.told.tell(address.ip(), node, refusal));
         match node {
-            _ if !is_news => {}
-            Some(node) => tracing::warn!(%address, %node, "no connection with a peer: {why}"),
-            None => tracing::warn!(%address, "no connection with a peer: {why}"),
+            _ if !is_new => {}
+            Some(node) => tracing::warn!(%address, %node, "no connection with a peer: {refusal}"),
+            None => tracing::warn!(%address, "no connection with a peer: {refusal}"),
         }
     }
 
-    /// Says why a handshake has failed, once for each address.
-    pub(crate) fn tell_failed_handshake(
+    /// Logs a failed TLS handshake, once per address.
+    pub(crate) fn tell_failed_handshake/*>log_tls_failure*/(
         &self,
         address: SocketAddr,
         node: Option<NodeId>,
         error: &io::Error,
     ) {
-        let is_news = self
+        let is_new = self
             .nodes
-            .with(|nodes| nodes.told.tell(address.ip(), node, Refusal::Certificate));
-        if is_news {
-            let why = explain_handshake(error);
-            tracing::warn!(%address, node = node.map(|node| node.0), "no TLS with a peer: {why}");
+            .with(|table| table.told.tell(address.ip(), node, Refusal::Certificate));
+        if is_new {
+            let reason = explain_handshake(error);
+            tracing::warn!(%address, node = node.map(|node| node.0), "no TLS with a peer: {reason}");
         }
     }
 
-    /// Makes beats due and looks for silence. Never returns.
-    async fn sweep(&self) {
+    /// Schedules heartbeats, closes silent connections, and reports losses and the ends of outages.
+    /// Never returns.
+    async fn sweep/*>tick_loop*/(&self) {
         loop {
             self.rt.sleep(SWEEP).await;
             self.report_doubts();
-            let (pulses, ledgers) = self.nodes.with(|nodes| {
-                let nodes_ = nodes.nodes.iter();
-                let ledgers = nodes_.map(|(id, node)| (*id, node.ledger.clone()));
-                (nodes.pulses(), ledgers.collect::<Vec<_>>())
+            let (connections, trackers) = self.nodes.with(|table| {
+                let entries = table.nodes.iter();
+                let trackers = entries.map(|(id, node)| (*id, node.ledger.clone()));
+                (table.pulses(), trackers.collect::<Vec<_>>())
             });
-            let is_overtaken = self.is_overtaken();
-            for ((node, core, lane, way), pulse) in pulses {
-                if is_overtaken {
-                    pulse.stop.notify();
-                } else if pulse.sweep() {
-                    tracing::info!(%node, %core, ?lane, ?way, "a peer is silent: closed");
+            let needs_restart = self.is_overtaken();
+            for ((node, core, class, direction), liveness) in connections {
+                if needs_restart {
+                    liveness.stop.notify();
+                } else if liveness.sweep() {
+                    tracing::info!(%node, %core, lane = ?class, way = ?direction, "closed a connection on which the peer sends no heartbeats");
                 }
             }
-            for (node, ledger) in ledgers {
-                if let Some(dropped) = ledger.with(|ledger| ledger.sweep()) {
+            for (node, traffic) in trackers {
+                if let Some(dropped) = traffic.with(|traffic| traffic.sweep()) {
                     tracing::info!(%node, dropped, "messages for a node are sent again");
                 }
             }

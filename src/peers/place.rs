@@ -1,4 +1,4 @@
-//! Who a core is, and where others are.
+//! The identity of the local core, and the location of other nodes.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -7,30 +7,30 @@ use corelog_base::{CoreId, NodeId};
 
 use crate::secret::Secret;
 
-/// This core, as it introduces itself to others.
+/// The identity that this core presents to its peers.
 #[derive(Clone, Debug)]
-pub struct Me {
+pub struct Me/*>LocalNode*/ {
     pub cluster: [u8; 16],
     pub node: NodeId,
-    /// Of the data directory: a number that was drawn when it was made.
+    /// The random number that was drawn when the data directory was created.
     pub incarnation: u64,
     pub core: CoreId,
     /// How many cores the node runs on.
     pub cores: u16,
-    /// Random, and the same on all cores: by it others know that the node was started anew. Zeros tell
-    /// nothing.
+    /// The random id of this process, the same on all cores. Peers detect a restart by it. Zeros
+    /// mean unknown.
     pub process: [u8; 3],
-    /// Which versions of the frames' contents this node reads and writes.
+    /// The versions of the frames' contents that this node reads and writes.
     pub versions: RangeInclusive<u16>,
     pub secret: Secret,
 }
 
-/// Where a node is, and with which data.
+/// The address, core count and data directory of another node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
-    /// Where core 0 listens for peers; core n does on the port that is higher by n.
+pub struct Place/*>PeerLocation*/ {
+    /// The peer address of core 0. Core n listens on that port plus n.
     pub address: SocketAddr,
     pub cores: u16,
-    /// Connections of another incarnation are refused.
+    /// The node's valid incarnation. Connections with another one are refused.
     pub incarnation: u64,
 }

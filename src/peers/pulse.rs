@@ -1,34 +1,37 @@
-//! Whether the other end of a connection is still there.
+//! Detects a dead connection by its missing heartbeats.
 //!
-//! Each side sends a beat at every sweep, so a living peer is heard between any two of its own. A
-//! machine that has lost its power, or the network to it, sends nothing, not even the end of its
-//! connections: so silence ends them. Silence is counted in sweeps and not in time, because this
-//! process may have stood still itself, with the beats waiting in its sockets.
+//! Each side sends a heartbeat at every tick, so a live peer sends something between any two local
+//! ticks. A machine that has lost power or its network sends nothing, not even a close, so silence
+//! ends the connection. Silence is counted in ticks and not in time, because this process may
+//! itself have been paused, with heartbeats waiting in its sockets.
 
 use std::time::Duration;
 
 use corelog_rt::{Notify, Shared};
 
-/// The time between two sweeps.
-pub(crate) const SWEEP: Duration = Duration::from_millis(300);
-/// A connection on which nothing has come between so many sweeps has ended.
-const SILENT_MAX: u8 = 4;
+/// How often each connection sends a heartbeat, and is checked for silence.
+pub(crate) const SWEEP/*>TICK_INTERVAL*/: Duration = Duration::from_millis(300);
+/// A connection is closed after this many ticks in a row without received bytes.
+const SILENT_MAX/*>SILENT_TICKS_MAX*/: u8 = 4;
 
+/// The heartbeat state of one connection.
 #[derive(Default)]
-struct State {
-    heard: bool,
-    silent: u8,
-    /// A beat is due.
-    beat: bool,
-    /// This side does not listen for a while.
-    paused: bool,
+struct State/*>LivenessState*/ {
+    /// Whether bytes have arrived since the last tick.
+    heard/*>has_received*/: bool,
+    /// The number of ticks in a row without received bytes.
+    silent/*>silent_ticks*/: u8,
+    beat/*>is_heartbeat_due*/: bool,
+    /// Whether this side has stopped reading, so that silence doesn't count.
+    paused/*>is_paused*/: bool,
 }
 
-/// Clones are of one connection.
+/// Schedules one connection's heartbeats, and closes it if the peer is silent. Clones share the
+/// state.
 #[derive(Clone)]
-pub(crate) struct Pulse {
+pub(crate) struct Pulse/*>ConnectionLiveness*/ {
     state: Shared<State>,
-    /// Wakes what sends.
+    /// Wakes the task that sends on the connection.
     pub(crate) wake: Notify,
     /// Ends the connection.
     pub(crate) stop: Notify,
@@ -43,33 +46,35 @@ impl Pulse {
         }
     }
 
-    pub(crate) fn heard(&self) {
+    /// Records that bytes have arrived from the peer.
+    pub(crate) fn heard/*>on_received*/(&self) {
         self.state.with(|state| state.heard = true);
     }
 
-    /// While this side waits for memory, it hears nothing, which is none of the peer's doing.
-    pub(crate) fn pause(&self, paused: bool) {
-        self.state.with(|state| state.paused = paused);
+    /// Suspends or resumes the check for silence. This side reads nothing while it waits for
+    /// memory, which is not the peer's fault.
+    pub(crate) fn pause/*>set_paused*/(&self, is_paused: bool) {
+        self.state.with(|state| state.paused = is_paused);
     }
 
-    /// Whether a beat is to be sent now.
-    pub(crate) fn take_beat(&self) -> bool {
+    /// Returns whether a heartbeat is due, and clears that flag.
+    pub(crate) fn take_beat/*>take_heartbeat_due*/(&self) -> bool {
         self.state.with(|state| std::mem::take(&mut state.beat))
     }
 
-    /// The next beat doesn't wait for a sweep.
-    pub(crate) fn beat_now(&self) {
+    /// Makes a heartbeat due at once, without waiting for the next tick.
+    pub(crate) fn beat_now/*>request_heartbeat*/(&self) {
         self.state.with(|state| state.beat = true);
         self.wake.notify();
     }
 
-    /// Makes a beat due, and ends the connection if its peer has been silent for too long. Returns
-    /// whether it did.
-    pub(crate) fn sweep(&self) -> bool {
+    /// Makes a heartbeat due. If the peer has been silent for too long, it closes the connection
+    /// and returns true.
+    pub(crate) fn sweep/*>tick*/(&self) -> bool {
         let is_silent = self.state.with(|state| {
             state.beat = true;
-            let heard = std::mem::take(&mut state.heard) || state.paused;
-            state.silent = if heard { 0 } else { state.silent + 1 };
+            let is_alive = std::mem::take(&mut state.heard) || state.paused;
+            state.silent = if is_alive { 0 } else { state.silent + 1 };
             state.silent == SILENT_MAX
         });
         if is_silent {
@@ -87,22 +92,22 @@ mod tests {
 
     #[test]
     fn silence_ends_it_and_a_pause_is_none() {
-        let pulse = Pulse::new(Notify::new(), Notify::new());
-        let sweeps = |count| (0..count).map(|_| pulse.sweep()).collect::<Vec<_>>();
-        assert_eq!(sweeps(3), [false; 3]);
-        pulse.heard();
-        assert_eq!(sweeps(4), [false; 4]);
-        pulse.pause(true);
-        assert_eq!(sweeps(9), [false; 9]);
-        pulse.pause(false);
-        assert_eq!(sweeps(4), [false, false, false, true]);
+        let liveness = Pulse::new(Notify::new(), Notify::new());
+        let ticks = |count| (0..count).map(|_| liveness.sweep()).collect::<Vec<_>>();
+        assert_eq!(ticks(3), [false; 3]);
+        liveness.heard();
+        assert_eq!(ticks(4), [false; 4]);
+        liveness.pause(true);
+        assert_eq!(ticks(9), [false; 9]);
+        liveness.pause(false);
+        assert_eq!(ticks(4), [false, false, false, true]);
     }
 
     #[test]
-    fn each_sweep_sends_one_beat() {
-        let pulse = Pulse::new(Notify::new(), Notify::new());
-        assert!(!pulse.take_beat());
-        pulse.sweep();
-        assert!(pulse.take_beat() && !pulse.take_beat());
+    fn each_sweep_sends_one_beat/*>each_tick_sends_one_heartbeat*/() {
+        let liveness = Pulse::new(Notify::new(), Notify::new());
+        assert!(!liveness.take_beat());
+        liveness.sweep();
+        assert!(liveness.take_beat() && !liveness.take_beat());
     }
 }

@@ -1,26 +1,28 @@
-//! "Who are you?" Nodes ask each other this before they have an identity, and later when a new
-//! node looks for its cluster. Asking and answering are functions of bytes, because a node that
-//! is not founded yet has no cores that run: it asks and answers from its housekeeping thread.
+//! The identity query, by which a node finds out who another node is and to which cluster it
+//! belongs. Nodes use it to form a cluster, and later to find one. This module only encodes and
+//! decodes, because a node without a cluster runs no cores, and does the I/O on its housekeeping
+//! thread.
 //!
-//! | question: bytes | field |
+//! | query: bytes | field |
 //! |---|---|
 //! | 8 | `corelog?` |
 //! | 16 | nonce |
 //! | 8 | 0 |
 //! | 32 | HMAC-SHA256 of the 32 bytes before |
 //!
-//! | answer: bytes | field |
+//! | response: bytes | field |
 //! |---|---|
 //! | 8 | `corelog=` |
 //! | 4 | length of the JSON, little-endian |
 //! | 20 | 0 |
-//! | 32 | HMAC-SHA256 of the 32 bytes before, the question's nonce, and the JSON |
+//! | 32 | HMAC-SHA256 of the 32 bytes before, the query's nonce, and the JSON |
 //! | n | an [`Introduction`] in JSON |
 //!
-//! A node that wants to become a member of a cluster *calls* one: it asks, and says its own name. The answer
-//! is that to a question. A member calls too, if a node that is alone has the name of another member.
+//! A node that wants to join sends a member an *announcement*: a query with the sender's own name.
+//! The response is the same as to a query. A member announces itself too, if a single node has the
+//! name of another member.
 //!
-//! | call: bytes | field |
+//! | announcement: bytes | field |
 //! |---|---|
 //! | 8 | `corelog+` |
 //! | 16 | nonce |
@@ -29,8 +31,8 @@
 //! | 32 | HMAC-SHA256 of the 32 bytes before and the name |
 //! | n | the name, `HOST:PORT` |
 //!
-//! The nonce makes an answer worthless for any later question. A question may be repeated by
-//! somebody who has overheard it, so a node learns from answers only. It asks whoever calls back.
+//! The nonce binds a response to its query. An eavesdropper can replay a query, so a node trusts
+//! only responses. After an announcement, it sends its own query to the announced name.
 
 use std::ops::RangeInclusive;
 
@@ -41,66 +43,71 @@ use crate::head::{HEAD_BYTES, Kind, field};
 use crate::refusal::Refusal;
 use crate::secret::{PROOF_BYTES, Secret};
 
-/// Where the proof begins, in a question and in an answer.
-const PROOF_AT: usize = HEAD_BYTES - PROOF_BYTES;
-/// No cluster has so many members that its answer is longer.
+/// The position of the HMAC in the head of a query or response.
+const PROOF_AT/*>MAC_POSITION*/: usize = HEAD_BYTES - PROOF_BYTES;
+/// The size limit of a response's JSON. No cluster has enough members to exceed it.
 const JSON_BYTES_MAX: u32 = 256 << 10;
-/// Names of hosts have at most 255 bytes.
+/// The size limit of the `HOST:PORT` in an announcement. A host name has at most 255 bytes.
 const NAME_BYTES_MAX: u32 = 300;
 
-/// What a node says of itself. Readers pass over fields that they do not know.
+/// A node's description of itself and its cluster, in response to an identity query. Readers ignore
+/// unknown fields.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Introduction {
-    /// Of its data directory.
+    /// The incarnation of the node's data directory.
     pub incarnation: u64,
-    /// Its own name among those in `join`.
+    /// The node's own `HOST:PORT` among those in `join`.
     pub name: String,
-    /// The names that `--join` listed, as written; none without `--join`.
+    /// The names that `--join` lists, as written. Empty without `--join`.
     pub join: Vec<String>,
-    /// What `--node-id` asks for, if anything.
+    /// The value of `--node-id`, if given.
     #[serde(default)]
     pub node_id: Option<i32>,
-    /// How many cores it runs on.
+    /// The number of cores that the node runs on.
     pub cores: u16,
-    /// Which versions of the protocol between nodes it speaks.
+    /// The versions of the peer protocol that the node supports.
     pub versions: RangeInclusive<u16>,
-    /// The id of the only cluster that it will ever found: it has written this down. None before it
-    /// has seen all nodes of `join`. Of a blank node that comes back to a cluster: that one.
-    #[serde(default)]
-    pub agreed: Option<[u8; 16]>,
-    /// The cluster that it belongs to; none before it is founded.
-    #[serde(default)]
-    pub founded: Option<ClusterView>,
-    /// The ids of the other members with which it has a connection. None before it is founded, and from
-    /// versions that don't let a member come back with an empty data directory.
-    #[serde(default)]
-    pub hears: Option<Vec<i32>>,
-    /// Why the node that calls is no member yet. None before anything is known of it, and in answers to
-    /// questions.
-    #[serde(default)]
-    pub refuses: Option<String>,
-    /// None from versions before 0.3.0, and until the node has opened its logs.
+    /// The id of the only cluster that the node will ever form, which it has stored durably. `None`
+    /// before it has seen all nodes of `join`. For a blank node that returns to a cluster, the id
+    /// of that cluster.
+    #[serde(default, rename = "agreed")]
+    pub agreed/*>agreed_cluster*/: Option<[u8; 16]>,
+    /// The cluster that the node belongs to. `None` before it is a member.
+    #[serde(default, rename = "founded")]
+    pub founded/*>membership*/: Option<ClusterView>,
+    /// The ids of the other members with which the node has a connection. `None` before it is a
+    /// member, and from versions that don't let a member return with an empty data directory.
+    #[serde(default, rename = "hears")]
+    pub hears/*>connected_nodes*/: Option<Vec<i32>>,
+    /// The reason why the sender of an announcement is not a member yet. `None` if that is not
+    /// known yet, and in responses to plain queries.
+    #[serde(default, rename = "refuses")]
+    pub refuses/*>join_refusal*/: Option<String>,
+    /// How recent the member list is. `None` from versions before 0.3.0, and until the node has
+    /// opened its logs.
     #[serde(default)]
     pub history: Option<History>,
 }
 
-/// Tells a node's list of members from that of a restored copy.
+/// The data that distinguishes a node's current member list from that of a restored backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct History {
-    /// Rises with each committed change of the members, and is 0 before the first one.
+pub struct History/*>MembershipAge*/ {
+    /// The epoch of the member list. It increases with each committed change, and is 0 before the
+    /// first.
     pub(crate) members_epoch: u32,
-    /// The counter of its directory with which its process has started.
+    /// The age counter with which the node's process has started.
     pub(crate) base: u64,
+    /// The random id of that process.
     pub(crate) process: [u8; 3],
 }
 
-/// A cluster, as one of its nodes knows it.
+/// A cluster's id and members, as one of its nodes has them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterView {
     pub cluster: [u8; 16],
     pub members: Vec<MemberInfo>,
-    /// Every replica's id below was given out. So a node with a replica below it that is not among the members
-    /// was removed. 0 from nodes that can't tell.
+    /// The next replica id to be assigned. A node with a lower id that is not among the members was
+    /// removed. 0 if the sender doesn't know it.
     #[serde(default)]
     pub next_replica: u64,
 }
@@ -109,101 +116,102 @@ pub struct ClusterView {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemberInfo {
     pub node: i32,
+    /// The member's peer address, as `HOST:PORT`.
     pub name: String,
     pub incarnation: u64,
-    /// The id of its replica of the metadata. 0 from older versions: then the members' places in the list say it,
-    /// from 1 on.
+    /// The id of the member's metadata replica. 0 from older versions: the id is then the position
+    /// in the list, counted from 1.
     #[serde(default)]
     pub replica: u64,
-    /// It has the metadata, and doesn't decide about it.
+    /// Whether the member replicates the metadata without a vote.
     #[serde(default)]
     pub is_learner: bool,
-    /// It may join and has never taken part so far.
+    /// Whether the member was admitted, and has not taken part yet.
     #[serde(default)]
     pub is_new: bool,
 }
 
 impl ClusterView {
-    /// Whether the node that reports this has read the metadata since its start.
+    /// Returns whether the reporting node has read the metadata since its start.
     pub fn has_metadata(&self) -> bool {
         self.next_replica > 0
     }
 
-    /// The node id that the cluster has given to a data directory.
+    /// Returns the node id of the member that has this incarnation.
     pub fn node_of(&self, incarnation: u64) -> Option<NodeId> {
         let mut members = self.members.iter();
-        let found = members.find(|member| member.incarnation == incarnation);
-        found.map(|member| NodeId(member.node))
+        let owner = members.find(|member| member.incarnation == incarnation);
+        owner.map(|member| NodeId(member.node))
     }
 }
 
-/// One question; it reads its own answer and no other.
+/// A request for another node's [`Introduction`]. It accepts only the response to its own nonce.
 ///
 /// ```
-/// use corelog_peers::{Introduction, Question, Secret, answer};
+/// use corelog_peers::{IdentityQuery, Introduction, Secret, respond_to_query};
 ///
-/// # fn main() -> Result<(), corelog_peers::Refusal> {
-/// # let about = Introduction {
+/// # fn main() -> Result<(), corelog_peers::PeerRefusal> {
+/// # let introduction = Introduction {
 /// #     incarnation: 7,
 /// #     name: "a:9292".into(),
 /// #     join: vec!["a:9292".into()],
 /// #     node_id: None,
 /// #     cores: 1,
 /// #     versions: 1..=1,
-/// #     agreed: None,
-/// #     founded: None,
-/// #     hears: None,
-/// #     refuses: None,
+/// #     agreed_cluster: None,
+/// #     membership: None,
+/// #     connected_nodes: None,
+/// #     join_refusal: None,
 /// #     history: None,
 /// # };
 /// let secret = Secret::new("the same on all nodes");
-/// let question = Question::new([3; 16], secret.clone());
-/// // Sent to another node, which reads so many bytes and answers:
-/// let sent = question.encode();
-/// let received = answer(&sent, &secret, &about)?;
-/// // The first node reads a head, then as many bytes as the head tells:
-/// let (head, json) = received.split_first_chunk().expect("an answer has a head");
-/// assert_eq!(question.length(head)?, json.len());
-/// assert_eq!(question.read(head, json)?, about);
+/// let query = IdentityQuery::new([3; 16], secret.clone());
+/// // The other node reads the query, and responds:
+/// let sent = query.encode();
+/// let received = respond_to_query(&sent, &secret, &introduction)?;
+/// // The first node reads a head, then as many bytes as the head specifies:
+/// let (head, json) = received.split_first_chunk().expect("a response has a head");
+/// assert_eq!(query.response_length(head)?, json.len());
+/// assert_eq!(query.decode_response(head, json)?, introduction);
 /// # Ok(())
 /// # }
 /// ```
-pub struct Question {
+pub struct Question/*>IdentityQuery*/ {
     nonce: [u8; 16],
     secret: Secret,
 }
 
 impl Question {
-    /// The nonce is random, and another one for each question.
+    /// Creates a query. The nonce must be random, and different for each query.
     pub fn new(nonce: [u8; 16], secret: Secret) -> Self {
         Self { nonce, secret }
     }
 
-    /// What is sent first on a new connection.
+    /// Encodes the query, which is sent first on a new connection.
     pub fn encode(&self) -> [u8; HEAD_BYTES] {
         let mut head = Kind::Question.head();
         head[8..24].copy_from_slice(&self.nonce);
-        let proof = self.secret.prove(&[&head[..PROOF_AT]]);
-        head[PROOF_AT..].copy_from_slice(&proof);
+        let mac = self.secret.prove(&[&head[..PROOF_AT]]);
+        head[PROOF_AT..].copy_from_slice(&mac);
         head
     }
 
-    /// As [`Question::encode`], from the node of this name, which wants to become a member.
-    pub fn call(&self, name: &str) -> Vec<u8> {
+    /// Encodes the query together with the `name` of this node, which wants to join.
+    pub fn call/*>encode_announcement*/(&self, name: &str) -> Vec<u8> {
         let mut head = Kind::Call.head();
         head[8..24].copy_from_slice(&self.nonce);
         let length = u32::try_from(name.len()).unwrap_or(u32::MAX);
         head[24..28].copy_from_slice(&length.to_le_bytes());
-        let proof = self.secret.prove(&[&head[..PROOF_AT], name.as_bytes()]);
-        head[PROOF_AT..].copy_from_slice(&proof);
+        let mac = self.secret.prove(&[&head[..PROOF_AT], name.as_bytes()]);
+        head[PROOF_AT..].copy_from_slice(&mac);
         [&head[..], name.as_bytes()].concat()
     }
 
-    /// How many bytes follow the head of an answer; at most 256 KiB.
+    /// Returns how many bytes follow the head of a response, at most 256 KiB.
     ///
     /// # Errors
-    /// Why the other node refuses to answer.
-    pub fn length(&self, head: &[u8; HEAD_BYTES]) -> Result<usize, Refusal> {
+    /// If the other node refuses, or the head is not that of a response.
+    pub fn length/*>response_length*/(&self, head: &[u8; HEAD_BYTES]) -> Result<usize, Refusal> {
         match Kind::of(head) {
             Some(Kind::Answer) => {
                 let length = u32::from_le_bytes(field(head, 8));
@@ -216,57 +224,58 @@ impl Question {
         }
     }
 
-    /// What the other node says of itself.
+    /// Verifies a response, and decodes the other node's introduction.
     ///
     /// # Errors
-    /// As [`Question::length`]; and if the answer is not proven, is the answer to another question,
-    /// or lacks what this version needs.
-    pub fn read(&self, head: &[u8; HEAD_BYTES], json: &[u8]) -> Result<Introduction, Refusal> {
+    /// Like [`Question::length`]. Also if the HMAC is wrong, if the response belongs to another
+    /// query, or if it lacks a field that this version needs.
+    pub fn read/*>decode_response*/(&self, head: &[u8; HEAD_BYTES], json: &[u8]) -> Result<Introduction, Refusal> {
         if self.length(head)? != json.len() {
             return Err(Refusal::Stranger);
         }
-        let proven = [&head[..PROOF_AT], &self.nonce, json];
-        if !self.secret.is_proven(&proven, &head[PROOF_AT..]) {
+        let signed = [&head[..PROOF_AT], &self.nonce, json];
+        if !self.secret.is_proven(&signed, &head[PROOF_AT..]) {
             return Err(Refusal::Secret);
         }
         serde_json::from_slice(json).map_err(|_| Refusal::Versions)
     }
 }
 
-/// What a node that is no member of a running cluster sends back for the first bytes of a
-/// connection, before it closes the connection.
+/// Verifies that the first bytes of a connection are a valid query, and returns the encoded
+/// response. A hello or an announcement is refused with [`Refusal::Starting`], as a node without a
+/// running cluster does.
 ///
 /// # Errors
-/// Why it refuses. The other node is sent [`Refusal::encode`], and the log says the sentence.
-pub fn answer(
-    first: &[u8; HEAD_BYTES],
+/// The refusal, which the caller sends with [`Refusal::encode`] and may log.
+pub fn answer/*>respond_to_query*/(
+    query: &[u8; HEAD_BYTES],
     secret: &Secret,
-    about: &Introduction,
+    introduction: &Introduction,
 ) -> Result<Vec<u8>, Refusal> {
-    match Kind::of(first) {
+    match Kind::of(query) {
         Some(Kind::Question) => {}
         Some(Kind::Hello | Kind::Call) => return Err(Refusal::Starting),
         _ => return Err(Refusal::Stranger),
     }
-    if !secret.is_proven(&[&first[..PROOF_AT]], &first[PROOF_AT..]) {
+    if !secret.is_proven(&[&query[..PROOF_AT]], &query[PROOF_AT..]) {
         return Err(Refusal::Secret);
     }
-    Ok(reply(first, secret, about))
+    Ok(reply(query, secret, introduction))
 }
 
-/// How many bytes of a name follow the head of a call; at most 300.
-pub(crate) fn name_bytes(head: &[u8; HEAD_BYTES]) -> Result<usize, Refusal> {
+/// Returns the length of the name that follows the head of an announcement, at most 300.
+pub(crate) fn name_bytes/*>announced_name_length*/(head: &[u8; HEAD_BYTES]) -> Result<usize, Refusal> {
     let length = u32::from_le_bytes(field(head, 24));
     let bounded = (length <= NAME_BYTES_MAX).then_some(length);
     let length = bounded.and_then(|length| usize::try_from(length).ok());
     length.ok_or(Refusal::Stranger)
 }
 
-/// The name of the node that calls.
+/// Verifies an announcement, and returns the sender's name.
 ///
 /// # Errors
-/// It has not proven that it knows the secret.
-pub fn caller<'a>(
+/// If the HMAC is wrong, or the name is not UTF-8.
+pub fn caller/*>verify_announcement*/<'a>(
     head: &[u8; HEAD_BYTES],
     name: &'a [u8],
     secret: &Secret,
@@ -277,17 +286,17 @@ pub fn caller<'a>(
     std::str::from_utf8(name).map_err(|_| Refusal::Stranger)
 }
 
-/// The answer to a question, or to a call, that was proven.
-pub(crate) fn reply(first: &[u8; HEAD_BYTES], secret: &Secret, about: &Introduction) -> Vec<u8> {
-    let json = serde_json::to_vec(about).expect("numbers and names are JSON");
+/// Encodes the response to a query or announcement that the caller has verified.
+pub(crate) fn reply/*>encode_query_response*/(query: &[u8; HEAD_BYTES], secret: &Secret, introduction: &Introduction) -> Vec<u8> {
+    let json = serde_json::to_vec(introduction).expect("an introduction always serializes to JSON");
     let length = u32::try_from(json.len()).ok();
     let length = length.filter(|length| *length <= JSON_BYTES_MAX);
     let length = length.expect("names are bounded, and so are members");
     let mut head = Kind::Answer.head();
     head[8..12].copy_from_slice(&length.to_le_bytes());
-    let nonce: [u8; 16] = field(first, 8);
-    let proof = secret.prove(&[&head[..PROOF_AT], &nonce, &json]);
-    head[PROOF_AT..].copy_from_slice(&proof);
+    let nonce: [u8; 16] = field(query, 8);
+    let mac = secret.prove(&[&head[..PROOF_AT], &nonce, &json]);
+    head[PROOF_AT..].copy_from_slice(&mac);
     [&head[..], &json].concat()
 }
 

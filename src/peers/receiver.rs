@@ -1,84 +1,89 @@
-//! What a core is told by its peers, and what it is told about them.
+//! The interface between the transport and its user: frames, reachability, and the outcome of a
+//! send.
 
 use bytes::Bytes;
 use corelog_base::{CoreId, NodeId};
 use corelog_rt::Credit;
 
-/// Two ways to each core. Neither ever waits for the other.
+/// The kind of traffic between two cores. Each kind has its own connection, so neither waits for
+/// the other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Lane {
+pub enum Lane/*>TrafficClass*/ {
     /// Votes, heartbeats, small requests and replies.
     Urgent,
-    /// Entries and files. What a receiver holds of them is bounded for each sending node.
+    /// Log entries and files. The receiver's memory for them is bounded per sending node.
     Bulk,
 }
 
-/// What one send of a peer was.
-pub struct Frame {
+/// One message received from a peer.
+pub struct Frame/*>ReceivedFrame*/ {
     pub from: NodeId,
-    /// The core at the other end of the connection. It may carry the frame for another core: see [`crate::Relays`].
+    /// The core at the other end of the connection. It may have relayed the frame for another core:
+    /// see [`crate::Relays`].
     pub core: CoreId,
-    pub lane: Lane,
-    /// Small frames share memory with their neighbours: copy what is kept for long.
+    pub lane/*>class*/: Lane,
+    /// The payload. Small frames share a buffer, so copy bytes that are kept for long.
     pub bytes: Bytes,
-    pub held: Held,
+    pub held/*>reservation*/: Held,
 }
 
-/// A bulk frame's part of the memory that its node may use here. Drop it once the frame's bytes are
-/// let go, or are counted by somebody else. While a node's memory is used up, its next bulk frames
-/// wait, and its urgent ones do not.
-pub struct Held(#[expect(dead_code, reason = "dropping it gives the memory back")] Option<Credit>);
+/// A bulk frame's share of the receive budget for its sending node. Drop it once the frame's bytes
+/// are freed, or are counted elsewhere. While the budget is used up, that node's bulk frames wait,
+/// and its urgent ones don't.
+pub struct Held/*>FrameReservation*/(#[expect(dead_code, reason = "dropping it gives the memory back")] Option<Credit>);
 
 impl Held {
-    /// Of a frame that counts against no bound.
-    pub(crate) const NOTHING: Self = Self(None);
+    /// The reservation of a frame that counts against no budget.
+    pub(crate) const NOTHING/*>NONE*/: Self = Self(None);
 
-    pub(crate) fn of(credit: Credit) -> Self {
+    pub(crate) fn of/*>new*/(credit: Credit) -> Self {
         Self(Some(credit))
     }
 }
 
 /// Whether a node can be reached from this core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reach {
-    /// The first connection is up.
+pub enum Reach/*>PeerReachability*/ {
+    /// At least one connection is open.
     Connected,
-    /// The last connection has ended, and this core tries at once to connect again; or there never was
-    /// one, and an attempt has failed.
+    /// The last connection has closed, and this core redials at once. Or there never was one, and
+    /// an attempt has failed.
     Lost,
 }
 
-/// Who is told what happens, on the core that it happens on. No call may block, and each may
+/// Handles the events of one core's transport, on that core. The methods must not block, and may
 /// send.
-pub trait Receiver: 'static {
-    /// Frames of one lane of a core arrive in the order in which they were sent, each at most once.
-    /// Some may be missing where a connection was lost between them.
+pub trait Receiver/*>FrameReceiver*/: 'static {
+    /// Handles one frame. The frames of one core and traffic class arrive in the order sent, each
+    /// at most once. Some may be missing after a lost connection.
     fn receive(&self, frame: Frame);
-    fn changed(&self, node: NodeId, reach: Reach);
-    /// Some frames that were [`Sent::Queued`] for this node may never arrive, although the node may have
-    /// been reachable all the time: one of the connections to it has ended, or could not be made.
-    fn lost(&self, node: NodeId);
+    /// Is called when a node has become reachable or unreachable.
+    fn changed/*>on_reachability_changed*/(&self, node: NodeId, reachability: Reach);
+    /// Is called when frames that were [`Sent::Queued`] for `node` may never arrive, because one
+    /// connection has closed or failed. The node may have stayed reachable.
+    fn lost/*>on_frames_lost*/(&self, node: NodeId);
 }
 
-/// What became of a frame.
+/// The immediate result of sending a frame.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Sent {
-    /// It leaves in this turn, or once there is a connection. It is lost if that fails.
+pub enum Sent/*>SendOutcome*/ {
+    /// The frame is sent in this turn, or once there is a connection. It is lost if that fails.
     Queued,
+    /// The frame was discarded.
     Dropped(Dropped),
 }
 
-/// Why a frame was not sent.
+/// The reason why a frame was not sent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Dropped {
-    /// Nobody has told where the node is, or it has no such core.
+pub enum Dropped/*>DropReason*/ {
+    /// The node's address is not known, or the node has no such core.
     Unknown,
     /// There is no connection, and the last attempt has failed a moment ago.
     Unreachable,
-    /// So much waits for that core already that this frame does not fit.
+    /// The send queue for that core is full.
     Full,
-    /// It is longer than any frame may be.
+    /// The frame exceeds the size limit.
     TooLong,
     /// [`crate::Peers::close`] was called.
     Closed,

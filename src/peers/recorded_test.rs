@@ -1,4 +1,4 @@
-//! Compares all that travels on a connection with `tests/released/frames/peers.txt`.
+//! Compares every message of a connection with `tests/released/frames/peers.txt`.
 //!
 //! Fields of a sample differ from each other, so that a swap of two fields changes the bytes. A
 //! released sample keeps its name and its value.
@@ -74,8 +74,8 @@ fn frames_are_as_recorded() {
 #[test]
 fn each_variant_has_a_sample() {
     let samples = samples();
-    let all = || samples.iter().map(Sample::bytes);
-    let heads = || all().filter_map(<[u8]>::first_chunk);
+    let encodings = || samples.iter().map(Sample::bytes);
+    let heads = || encodings().filter_map(<[u8]>::first_chunk);
     assert_each_variant!(
         heads().filter_map(Kind::of),
         [
@@ -88,9 +88,9 @@ fn each_variant_has_a_sample() {
             Kind::Request,
         ]
     );
-    let lanes = heads().filter_map(Hello::decode).map(|hello| hello.lane);
-    assert_each_variant!(lanes, [Lane::Urgent, Lane::Bulk]);
-    let frames = all().filter_map(|bytes| inbox(bytes).next().ok()?);
+    let classes = heads().filter_map(Hello::decode).map(|hello| hello.lane);
+    assert_each_variant!(classes, [Lane::Urgent, Lane::Bulk]);
+    let frames = encodings().filter_map(|bytes| inbox(bytes).next().ok()?);
     assert_each_variant!(frames, [Next::Beat, Next::Counter, Next::Frame(_)]);
     assert_each_variant!(
         REFUSALS.iter().map(|(_, refusal)| refusal),
@@ -116,14 +116,14 @@ fn secret() -> Secret {
     Secret::new("the secret")
 }
 
-/// The first bytes, if they are a head of this kind.
+/// Returns the first bytes, if they are a head of this kind.
 fn head(bytes: &[u8], kind: Kind) -> Option<&[u8; HEAD_BYTES]> {
     bytes
         .first_chunk()
         .filter(|head| Kind::of(head) == Some(kind))
 }
 
-fn hello(lane: Lane) -> Hello {
+fn hello(class: Lane) -> Hello {
     Hello {
         cluster: CLUSTER,
         node: NodeId(2),
@@ -131,14 +131,14 @@ fn hello(lane: Lane) -> Hello {
         core: CoreId(3),
         cores: 4,
         versions: 5..=6,
-        lane,
+        lane: class,
         process: [7, 8, 9],
     }
 }
 
-fn hello_sample(name: &str, lane: Lane) -> Sample {
+fn hello_sample(name: &str, class: Lane) -> Sample {
     let encode = |hello: &Hello| hello.encode(NONCE).to_vec();
-    Sample::new(name, hello(lane), encode, |bytes| {
+    Sample::new(name, hello(class), encode, |bytes| {
         Hello::decode(bytes.first_chunk()?)
     })
 }
@@ -155,11 +155,11 @@ fn claim() -> Claim {
 }
 
 fn proof(name: &str, side: Side, claim: Option<Claim>) -> Sample {
-    let greeting = || Greeting {
+    let transcript = || Greeting {
         hellos: [NONCE, [1; 16]].map(|nonce| hello(Lane::Urgent).encode(nonce)),
     };
     let encode = |claim: &Option<Claim>| {
-        let mut proof = greeting().prove(&secret(), side);
+        let mut proof = transcript().prove(&secret(), side);
         if let Some(claim) = claim {
             claim.write(&mut proof);
         }
@@ -167,29 +167,29 @@ fn proof(name: &str, side: Side, claim: Option<Claim>) -> Sample {
     };
     Sample::new(name, claim, encode, move |bytes| {
         let proof = bytes.first_chunk()?;
-        greeting().check(&secret(), side, proof).ok()?;
+        transcript().check(&secret(), side, proof).ok()?;
         Claim::read(proof).ok()
     })
 }
 
-fn question() -> Question {
+fn question/*>query*/() -> Question {
     Question::new(NONCE, secret())
 }
 
-/// A node has understood the question if the asker accepts its answer.
-fn question_sample() -> Sample {
+/// Samples a query. It counts as decoded if its sender accepts the response.
+fn question_sample/*>query_sample*/() -> Sample {
     Sample::new(
         "question",
         (),
         |()| question().encode().to_vec(),
         |bytes| {
-            let answered = answer(bytes.first_chunk()?, &secret(), &blank()).ok()?;
-            read_answer(&answered).map(drop)
+            let response = answer(bytes.first_chunk()?, &secret(), &blank()).ok()?;
+            read_answer(&response).map(drop)
         },
     )
 }
 
-fn call() -> Sample {
+fn call/*>announcement_sample*/() -> Sample {
     let name = "new.example:9292".to_owned();
     Sample::new(
         "call",
@@ -260,12 +260,12 @@ fn member_with_history() -> Introduction {
     }
 }
 
-fn introduction(name: &str, about: Introduction) -> Sample {
-    let encode = |about: &Introduction| answer(&question().encode(), &secret(), about).unwrap();
-    Sample::new(name, about, encode, read_answer)
+fn introduction(name: &str, described: Introduction) -> Sample {
+    let encode = |described: &Introduction| answer(&question().encode(), &secret(), described).unwrap();
+    Sample::new(name, described, encode, read_answer)
 }
 
-fn read_answer(bytes: &[u8]) -> Option<Introduction> {
+fn read_answer/*>decode_response*/(bytes: &[u8]) -> Option<Introduction> {
     let (head, json) = bytes.split_first_chunk()?;
     question().read(head, json).ok()
 }
@@ -273,7 +273,7 @@ fn read_answer(bytes: &[u8]) -> Option<Introduction> {
 /// Since 3d94421, the JSON has the key `history`. Earlier releases ignore unknown keys.
 /// The head has the length and the proof of the JSON, which the decoder has checked.
 fn adds_no_history(released: &[u8], today: &[u8]) -> bool {
-    let json = |answer: &[u8]| String::from_utf8_lossy(&answer[HEAD_BYTES..]).into_owned();
+    let json = |response: &[u8]| String::from_utf8_lossy(&response[HEAD_BYTES..]).into_owned();
     json(released) == json(today).replace(r#","history":null"#, "")
 }
 
@@ -290,18 +290,18 @@ fn request_sample() -> Sample {
     )
 }
 
-/// What follows the greeting.
+/// A message that follows the handshake.
 #[derive(PartialEq)]
 enum Received {
     Frame(Vec<u8>),
-    Beat,
+    Beat/*>Heartbeat*/,
     Counter(u64),
 }
 
-fn inbox(received: &[u8]) -> Inbox {
-    let mut inbox = Inbox::new(1024);
-    inbox.put(BytesMut::from(received));
-    inbox
+fn inbox/*>decoder_with*/(received: &[u8]) -> Inbox {
+    let mut decoder = Inbox::new(1024);
+    decoder.put(BytesMut::from(received));
+    decoder
 }
 
 fn frame(name: &str, frame: Received) -> Sample {
@@ -311,12 +311,12 @@ fn frame(name: &str, frame: Received) -> Sample {
         Received::Counter(counter) => counter_beat(*counter).to_vec(),
     };
     Sample::new(name, frame, encode, |bytes| {
-        let mut inbox = inbox(bytes);
-        Some(match inbox.next().ok()?? {
-            Next::Frame(length) => Received::Frame(inbox.frame(length).ok()??.to_vec()),
+        let mut decoder = inbox(bytes);
+        Some(match decoder.next().ok()?? {
+            Next::Frame(length) => Received::Frame(decoder.frame(length).ok()??.to_vec()),
             Next::Beat => Received::Beat,
             Next::Counter => {
-                let counter = inbox.frame(COUNTER_BYTES).ok()??;
+                let counter = decoder.frame(COUNTER_BYTES).ok()??;
                 Received::Counter(u64::from_le_bytes(*counter.first_chunk()?))
             }
         })

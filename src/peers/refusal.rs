@@ -1,33 +1,39 @@
-//! Why a node wants nothing to do with another one.
+//! The reasons why a node refuses a connection.
 
 use std::fmt;
 
 use crate::head::{HEAD_BYTES, Kind};
 
-/// Why a connection is refused. Both sides say it in the same sentence. The numbers travel: frozen.
+/// The reason why a peer connection is refused. Both sides log the same message. The numbers are
+/// sent on the wire, and must not change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
-pub enum Refusal {
-    /// A newer node has a reason that this version does not know.
-    Newer = 0,
-    /// The first bytes are not those of a node.
-    Stranger = 1,
-    Secret = 2,
-    Cluster = 3,
-    /// The address belongs to another node or core than the one that was looked for.
-    Address = 4,
-    Incarnation = 5,
-    Versions = 6,
+pub enum Refusal/*>PeerRefusal*/ {
+    /// A newer node has sent a reason that this version doesn't have.
+    Newer/*>UnknownReason*/ = 0,
+    /// The bytes are not a valid message of a corelog node.
+    Stranger/*>Malformed*/ = 1,
+    /// The nodes have different values of `cluster.secret`.
+    Secret/*>WrongSecret*/ = 2,
+    /// The nodes belong to different clusters.
+    Cluster/*>WrongCluster*/ = 3,
+    /// The address belongs to another node or core than the one that was dialed.
+    Address/*>WrongAddress*/ = 4,
+    /// The cluster has another data directory on record for this node id.
+    Incarnation/*>WrongIncarnation*/ = 5,
+    /// The nodes have no protocol version in common.
+    Versions/*>IncompatibleVersions*/ = 6,
     /// The node does not serve peers yet.
     Starting = 7,
-    /// The node has as many connections as it takes.
-    Full = 8,
-    /// The connection has no TLS.
+    /// The node has reached its limit of incoming connections.
+    Full/*>TooManyConnections*/ = 8,
+    /// The connection has no TLS, and the node or the request requires it.
     TlsRequired = 9,
     /// The connection starts with TLS, and the node has no certificate.
     NoCertificate = 10,
-    /// The certificate is missing, or names another node than the one that speaks.
-    Certificate = 11,
+    /// The certificate is missing, or names another node than the sender claims to be.
+    Certificate/*>WrongCertificate*/ = 11,
+    /// The certificate belongs to a member that was removed from the cluster.
     Removed = 12,
 }
 
@@ -48,18 +54,18 @@ impl Refusal {
         Self::Removed,
     ];
 
-    /// What the refused node is sent before the connection is closed.
+    /// Encodes the message that the refused node receives before the connection closes.
     pub fn encode(self) -> [u8; HEAD_BYTES] {
         let mut head = Kind::Refusal.head();
         head[8] = self as u8;
         head
     }
 
-    /// What a head of [`Kind::Refusal`] says.
+    /// Decodes the reason from a head of [`Kind::Refusal`].
     pub(crate) fn decode(head: &[u8; HEAD_BYTES]) -> Self {
-        let mut known = Self::ALL.into_iter();
-        let said = known.find(|refusal| *refusal as u8 == head[8]);
-        said.unwrap_or(Self::Newer)
+        let mut candidates = Self::ALL.into_iter();
+        let decoded = candidates.find(|refusal| *refusal as u8 == head[8]);
+        decoded.unwrap_or(Self::Newer)
     }
 }
 
@@ -74,7 +80,7 @@ impl fmt::Display for Refusal {
             Self::Incarnation => "the cluster knows this node id with another data directory",
             Self::Versions => "the two nodes have no version of the protocol in common",
             Self::Starting => "the node does not serve its peers yet",
-            Self::Full => "the node has as many connections as it takes",
+            Self::Full => "the node has reached its limit of connections",
             Self::TlsRequired => {
                 "one node requires TLS, and the other one dials without it. Start a node that has no certificate \
                  with --token; if it has one, run `corelog security enable`"

@@ -1,11 +1,13 @@
 //! Keeps the number of connections linear in the number of cores.
 //!
-//! A group is on core `id % cores`. If two nodes have different numbers of cores, each core of one has frames for each
-//! core of the other: with 64 and 63 cores, 16,128 connections. So only core `n % own cores` connects to core `n` of
-//! another node. It is the *carrier*, and the other cores pass their frames to it. The other node notices nothing.
+//! A group is on core `id % cores`. If two nodes have different numbers of cores, each core of one
+//! has frames for each core of the other. With 64 and 63 cores, that would take 16,128 connections.
+//! So only the local core `n % cores` connects to core `n` of another node. It is the *carrier*,
+//! and the other cores pass their frames to it. The other node needs no support for this.
 //!
-//! Between nodes with equal numbers of cores, a group's frames start on their carrier and take no detour. Every core
-//! connects to core 0 by itself, because that connection tells it whether the node can be reached.
+//! Between nodes with equal numbers of cores, a group's frames start on their carrier and take no
+//! detour. Every core connects to core 0 directly, because that connection shows whether the node
+//! is reachable.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -17,45 +19,56 @@ use corelog_base::{CoreId, Gathered, NodeId};
 use crate::outbox::FRAME_COST_BYTES;
 use crate::outgoing::Target;
 
-/// The most connections between two nodes whose cores share [`Relays`]. For each lane and direction, there is one to
-/// each core, and one from each core to core 0.
-pub fn connections_between(cores: u16, other_cores: u16) -> u64 {
+/// Returns the most connections between two nodes whose cores share [`Relays`]. Per traffic class
+/// and direction, there is one to each core, and one from each core to core 0.
+pub fn connections_between/*>connections_between_max*/(cores: u16, other_cores: u16) -> u64 {
+    // Two classes times two directions. The sum counts the connection between both cores 0 twice.
     4 * (u64::from(cores) + u64::from(other_cores)).saturating_sub(1)
 }
 
-/// One mailbox per core of this node. Clones share them.
+/// One mailbox per local core, through which the other cores hand it frames to send. Clones share
+/// the mailboxes.
 #[derive(Clone)]
-pub struct Relays(Arc<[Mutex<Mailbox>]>);
+pub struct Relays/*>RelayMailboxes*/(Arc<[Mutex<Mailbox>]>);
 
+/// The frames that one core is to send for others, and the losses of frames that others have sent
+/// for it.
 #[derive(Default)]
-struct Mailbox {
-    /// The core carries frames for others. While it doesn't, as during a stop, they connect by themselves.
+struct Mailbox/*>RelayMailbox*/ {
+    /// Whether the core relays frames. While it doesn't, as during a stop, the other cores connect
+    /// directly.
     is_open: bool,
-    parcels: Vec<Parcel>,
-    /// Of `parcels`, by lane.
+    parcels/*>frames*/: Vec<Parcel>,
+    /// The memory charged for the queued frames, per traffic class.
     bytes: [u64; 2],
+    /// Wakes the core's relay task.
     waker: Option<Waker>,
-    /// Nodes that may have missed a frame which this core has passed to a carrier.
-    doubted: BTreeSet<NodeId>,
+    /// The nodes that may have missed a frame that this core has passed to a carrier.
+    doubted/*>nodes_with_losses*/: BTreeSet<NodeId>,
 }
 
-/// A frame on its way to its carrier.
-pub(crate) struct Parcel {
+/// A frame with its sending core and its target, on the way to a link.
+pub(crate) struct Parcel/*>OutgoingFrame*/ {
     pub(crate) from: CoreId,
     pub(crate) to: Target,
     pub(crate) parts: Gathered,
+    /// The total length of `parts`.
     pub(crate) bytes: u32,
 }
 
+/// The result of passing a frame to its carrier core.
 #[must_use]
-pub(crate) enum Passed {
+pub(crate) enum Passed/*>RelayOutcome*/ {
     Queued,
-    /// The carrier is behind by more than it may be.
+    /// The carrier's mailbox is full, and the frame was dropped.
     Full,
+    /// The carrier doesn't relay, so the sender gets the frame back to send it directly.
     Closed(Parcel),
 }
 
 impl Relays {
+    /// Creates a closed mailbox for each core.
+    ///
     /// # Panics
     /// If `cores` is 0.
     pub fn new(cores: u16) -> Self {
@@ -63,46 +76,49 @@ impl Relays {
         Self((0..cores).map(|_| Mutex::default()).collect())
     }
 
-    /// None if core `from` connects to core `to` by itself.
+    /// Returns the local core that relays from core `from` to the remote core `to`. `None` if
+    /// `from` connects directly.
     pub(crate) fn carrier(&self, from: CoreId, to: CoreId) -> Option<CoreId> {
-        let cores = u16::try_from(self.0.len()).expect("it was made from a u16");
+        let cores = u16::try_from(self.0.len()).expect("`new` takes the number of cores as a u16");
         let carrier = CoreId(to.0 % cores);
         (to.0 != 0 && carrier != from).then_some(carrier)
     }
 
+    /// Lets the mailbox of `core` accept frames.
     pub(crate) fn open(&self, core: CoreId) {
         self.with(core, |mailbox| mailbox.is_open = true);
     }
 
-    /// Gives the frames that the core will not carry any more.
+    /// Closes the mailbox of `core`, and returns the frames that were still in it.
     pub(crate) fn close(&self, core: CoreId) -> Vec<Parcel> {
         self.with(core, |mailbox| std::mem::take(mailbox).parcels)
     }
 
-    /// Each lane of a mailbox holds `bytes_max` per core, or one frame of any size.
-    pub(crate) fn pass(&self, carrier: CoreId, parcel: Parcel, bytes_max: u64) -> Passed {
+    /// Puts a frame into the carrier's mailbox. Per traffic class, a mailbox holds `bytes_max` per
+    /// core, or one frame of any size.
+    pub(crate) fn pass/*>push*/(&self, carrier: CoreId, frame: Parcel, bytes_max: u64) -> Passed {
         let bytes_max = bytes_max * self.0.len() as u64;
-        let cost = u64::from(parcel.bytes) + FRAME_COST_BYTES;
-        let (passed, waker) = self.with(carrier, |mailbox| {
-            let held = &mut mailbox.bytes[parcel.to.lane as usize];
+        let cost = u64::from(frame.bytes) + FRAME_COST_BYTES;
+        let (outcome, waker) = self.with(carrier, |mailbox| {
+            let used = &mut mailbox.bytes[frame.to.lane as usize];
             if !mailbox.is_open {
-                return (Passed::Closed(parcel), None);
+                return (Passed::Closed(frame), None);
             }
-            if *held > 0 && *held + cost > bytes_max {
+            if *used > 0 && *used + cost > bytes_max {
                 return (Passed::Full, None);
             }
-            *held += cost;
-            mailbox.parcels.push(parcel);
+            *used += cost;
+            mailbox.parcels.push(frame);
             (Passed::Queued, mailbox.waker.take())
         });
         if let Some(waker) = waker {
             waker.wake();
         }
-        passed
+        outcome
     }
 
-    /// Waits for frames, and gives all that have come, in their order. Cancel-safe.
-    pub(crate) async fn take(&self, core: CoreId) -> Vec<Parcel> {
+    /// Waits for frames in the mailbox of `core`, and returns all of them in order. Cancel-safe.
+    pub(crate) async fn take/*>receive*/(&self, core: CoreId) -> Vec<Parcel> {
         poll_fn(|context| {
             self.with(core, |mailbox| {
                 if mailbox.parcels.is_empty() {
@@ -116,13 +132,15 @@ impl Relays {
         .await
     }
 
-    /// Frames of `core` for `node` may be lost. The core reads this at its next sweep and not at once: its answer is to
-    /// send again, and two cores would keep each other busy while the node is away.
-    pub(crate) fn doubt(&self, core: CoreId, node: NodeId) {
+    /// Notes that frames from `core` to `node` may be lost. The core reads this only at its next
+    /// tick. It reacts by sending again, so two cores would otherwise keep each other busy while
+    /// the node is down.
+    pub(crate) fn doubt/*>record_loss*/(&self, core: CoreId, node: NodeId) {
         self.with(core, |mailbox| mailbox.doubted.insert(node));
     }
 
-    pub(crate) fn take_doubted(&self, core: CoreId) -> BTreeSet<NodeId> {
+    /// Returns and clears the nodes for which relayed frames of `core` may be lost.
+    pub(crate) fn take_doubted/*>take_losses*/(&self, core: CoreId) -> BTreeSet<NodeId> {
         self.with(core, |mailbox| std::mem::take(&mut mailbox.doubted))
     }
 

@@ -1,5 +1,5 @@
-//! A request to a node and its reply, only within TLS. Machines join by it, and commands turn TLS on. This crate doesn't
-//! know what they say: see [`MutualTls::attend`].
+//! Security requests and their replies, which travel only within TLS. Machines join with them, and
+//! commands turn TLS on. This crate doesn't interpret their content: see [`MutualTls::attend`].
 //!
 //! | bytes | request and reply |
 //! |---|---|
@@ -19,16 +19,17 @@ use crate::head::{HEAD_BYTES, Kind, field};
 use crate::mutual_tls::{MutualTls, Requester};
 use crate::refusal::Refusal;
 
-/// Anybody can send one, and gets so much memory.
+/// The size limit of a request. It is small, because anybody can send one.
 const REQUEST_BYTES_MAX: usize = 1024;
-/// It may carry a new authority.
+/// The size limit of an operator's request, which may carry a new authority.
 const OPERATOR_REQUEST_BYTES_MAX: usize = 8 << 10;
 const REPLY_BYTES_MAX: usize = 256 << 10;
 
-/// Sends a request, and gives the reply. The caller connects, and sets the time limit.
+/// Sends a request, and returns the content of the reply. The caller connects, and sets the time
+/// limit.
 ///
 /// # Errors
-/// The outer one if the connection ends first; the inner one if the node refuses.
+/// The outer error if the connection closes early. The inner one if the node refuses.
 pub async fn request<S: Stream>(
     stream: &S,
     content: &[u8],
@@ -38,13 +39,15 @@ pub async fn request<S: Stream>(
     read(stream, &head, REPLY_BYTES_MAX).await
 }
 
-/// What is sent back for the request that starts with `head`.
-pub(crate) async fn reply<S: Stream>(
+/// Reads the request that starts with `head`, runs the node's handler, and returns the encoded
+/// reply.
+pub(crate) async fn reply/*>handle_request*/<S: Stream>(
     stream: &S,
-    (tls, proven): (Option<&MutualTls>, Proven),
+    tls: Option<&MutualTls>,
+    identity: Proven,
     head: &[u8; HEAD_BYTES],
 ) -> io::Result<Result<Vec<u8>, Refusal>> {
-    let (Some(tls), Proven::Tls(holder)) = (tls, proven) else {
+    let (Some(tls), Proven::Tls(holder)) = (tls, identity) else {
         return Ok(Err(Refusal::TlsRequired));
     };
     let address = stream.peer_addr();
@@ -59,6 +62,7 @@ pub(crate) async fn reply<S: Stream>(
     Ok(reply.map(|reply| encode(&reply)).ok_or(Refusal::Starting))
 }
 
+/// Puts a head with the length before the content of a request or reply.
 pub(crate) fn encode(content: &[u8]) -> Vec<u8> {
     let mut head = Kind::Request.head();
     let length = u32::try_from(content.len()).unwrap_or(u32::MAX);
@@ -66,7 +70,8 @@ pub(crate) fn encode(content: &[u8]) -> Vec<u8> {
     [&head[..], content].concat()
 }
 
-async fn read<S: Stream>(
+/// Reads the content that follows `head`, unless it exceeds `bytes_max` or the head is a refusal.
+async fn read/*>read_content*/<S: Stream>(
     stream: &S,
     head: &[u8; HEAD_BYTES],
     bytes_max: usize,
@@ -79,8 +84,8 @@ async fn read<S: Stream>(
     Ok(Ok(content))
 }
 
-/// How many bytes follow the head of a request or a reply; at most `bytes_max`.
-pub(crate) fn content_bytes(head: &[u8; HEAD_BYTES], bytes_max: usize) -> Result<usize, Refusal> {
+/// Returns how many bytes follow the head of a request or reply, at most `bytes_max`.
+pub(crate) fn content_bytes/*>content_length*/(head: &[u8; HEAD_BYTES], bytes_max: usize) -> Result<usize, Refusal> {
     let length = usize::try_from(u32::from_le_bytes(field(head, 8))).ok();
     match (Kind::of(head), length.filter(|bytes| *bytes <= bytes_max)) {
         (Some(Kind::Request), Some(length)) => Ok(length),

@@ -1,4 +1,4 @@
-//! What all nodes of a cluster know and nobody else does.
+//! The secret that the nodes of a cluster share, and the HMACs that prove it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,37 +6,38 @@ use std::sync::Arc;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
-/// Length of a proof.
-pub(crate) const PROOF_BYTES: usize = 32;
+/// The length of an HMAC-SHA256.
+pub(crate) const PROOF_BYTES/*>MAC_BYTES*/: usize = 32;
 
 /// The value of `cluster.secret`. It is never printed and never sent: a node proves that it knows
 /// the secret. Nodes without a secret share the empty one.
 #[derive(Clone, Default)]
-pub struct Secret(Arc<[u8]>);
+pub struct Secret/*>ClusterSecret*/(Arc<[u8]>);
 
 impl Secret {
     pub fn new(text: &str) -> Self {
         Self(text.as_bytes().into())
     }
 
-    /// HMAC-SHA256 over the parts, one behind the other. Each use has parts of fixed lengths, but
-    /// for the last one, so that no other use has the same bytes.
-    fn sum(&self, parts: &[&[u8]]) -> Hmac<Sha256> {
-        let sum = Hmac::<Sha256>::new_from_slice(&self.0);
-        let mut sum = sum.expect("a key of any length will do");
+    /// Computes HMAC-SHA256 over the concatenated parts. Callers give all parts but the last a
+    /// fixed length, so that two different uses never have the same input.
+    fn sum/*>hmac*/(&self, parts: &[&[u8]]) -> Hmac<Sha256> {
+        let mac = Hmac::<Sha256>::new_from_slice(&self.0);
+        let mut mac = mac.expect("HMAC accepts a key of any length");
         for part in parts {
-            sum.update(part);
+            mac.update(part);
         }
-        sum
+        mac
     }
 
-    pub(crate) fn prove(&self, parts: &[&[u8]]) -> [u8; PROOF_BYTES] {
+    /// Returns the HMAC of the concatenated parts.
+    pub(crate) fn prove/*>sign*/(&self, parts: &[&[u8]]) -> [u8; PROOF_BYTES] {
         self.sum(parts).finalize().into_bytes().into()
     }
 
-    /// Whether somebody with the same secret has made the proof. Takes the same time for every
-    /// wrong proof.
-    pub(crate) fn is_proven(&self, parts: &[&[u8]], proof: &[u8]) -> bool {
+    /// Returns whether `proof` is the HMAC of the parts under this secret. The comparison takes
+    /// constant time.
+    pub(crate) fn is_proven/*>verify*/(&self, parts: &[&[u8]], proof: &[u8]) -> bool {
         self.sum(parts).verify_slice(proof).is_ok()
     }
 }
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sum_is_that_of_the_standard() {
+    fn the_sum_is_that_of_the_standard/*>the_hmac_matches_the_standard*/() {
         // RFC 4231, test case 2.
         let proof = Secret::new("Jefe").prove(&[b"what do ya want ", b"for nothing?"]);
         let expected = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
@@ -62,14 +63,14 @@ mod tests {
 
     #[test]
     fn only_the_same_secret_proves() {
-        let one = Secret::new("one");
+        let secret = Secret::new("one");
         let other = Secret::new("other");
-        let proof = one.prove(&[b"abc"]);
-        assert!(one.is_proven(&[b"ab", b"c"], &proof));
-        assert!(!one.is_proven(&[b"abd"], &proof));
+        let proof = secret.prove(&[b"abc"]);
+        assert!(secret.is_proven(&[b"ab", b"c"], &proof));
+        assert!(!secret.is_proven(&[b"abd"], &proof));
         assert!(!other.is_proven(&[b"abc"], &proof));
-        assert!(!one.is_proven(&[b"abc"], &proof[..31]));
-        assert!(!one.is_proven(&[b"abc"], &[]));
+        assert!(!secret.is_proven(&[b"abc"], &proof[..31]));
+        assert!(!secret.is_proven(&[b"abc"], &[]));
     }
 
     #[test]

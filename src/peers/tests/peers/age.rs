@@ -1,4 +1,4 @@
-//! A data directory proves its age to its peers.
+//! Tests that peers detect a data directory that was restored from a backup.
 
 use std::path::Path;
 
@@ -11,38 +11,39 @@ use crate::world::{Core, MS, SECOND, World, me, send};
 const DIR: &str = "/data";
 const FILE: &str = "/data/age";
 
+/// The result of a node's age check so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
-    Compares,
+enum State/*>AgeStatus*/ {
+    Compares/*>Comparing*/,
     Current,
     Outdated,
-    /// Found outdated while it ran.
-    Overtaken,
+    /// Found outdated while the node ran.
+    Overtaken/*>NeedsRestart*/,
 }
 
-struct Node {
+struct Node/*>TestNode*/ {
     state: Shared<State>,
-    keeper: Shared<Option<AgeKeeper>>,
+    keeper/*>monitor*/: Shared<Option<AgeKeeper>>,
 }
 
 /// Three nodes with one core each.
-struct Three {
+struct Three/*>TestCluster*/ {
     world: World,
     nodes: [Option<Node>; 3],
-    processes: u8,
+    processes/*>last_process_id*/: u8,
 }
 
 impl Three {
-    /// All have run for a while.
+    /// Starts three nodes, and lets them run for a while.
     fn new(seed: u64) -> Self {
-        let mut three = Self {
+        let mut cluster = Self {
             world: World::new(seed, 3),
             nodes: [None, None, None],
             processes: 0,
         };
-        (0..3).for_each(|node| three.start(node));
-        three.check([Some(State::Current); 3]);
-        three
+        (0..3).for_each(|node| cluster.start(node));
+        cluster.check([Some(State::Current); 3]);
+        cluster
     }
 
     fn rt(&self, node: usize) -> Runtime {
@@ -61,10 +62,10 @@ impl Three {
         let core = self.open(node);
         let rt = self.rt(node);
         let state = Shared::new(State::Compares);
-        let keeper = Shared::new(None);
+        let monitor = Shared::new(None);
         self.nodes[node] = Some(Node {
             state: state.clone(),
-            keeper: keeper.clone(),
+            keeper: monitor.clone(),
         });
         self.rt(node).spawn(async move {
             rt.create_dir_all(Path::new(DIR)).await.unwrap();
@@ -73,10 +74,10 @@ impl Three {
                 voters: 3,
                 is_voter: true,
             };
-            let proven = AgeKeeper::prove(&core.peers, Path::new(DIR), quorum).await;
-            let proven = proven.unwrap();
-            keeper.with(|keeper| *keeper = Some(proven.clone()));
-            let verdict = if proven.was_outdated() {
+            let checked = AgeKeeper::prove(&core.peers, Path::new(DIR), quorum).await;
+            let checked = checked.unwrap();
+            monitor.with(|monitor| *monitor = Some(checked.clone()));
+            let verdict = if checked.was_outdated() {
                 State::Outdated
             } else {
                 State::Current
@@ -84,7 +85,7 @@ impl Three {
             state.with(|state| *state = verdict);
             core.attach();
             rt.spawn(talk(rt.clone(), core, node));
-            assert!(proven.run().await);
+            assert!(checked.run().await);
             state.with(|state| *state = State::Overtaken);
         });
     }
@@ -94,9 +95,9 @@ impl Three {
         self.nodes[node] = None;
     }
 
-    fn keeper(&self, node: usize) -> AgeKeeper {
-        let keeper = &self.nodes[node].as_ref().unwrap().keeper;
-        keeper.with(|keeper| keeper.clone().unwrap())
+    fn keeper/*>monitor*/(&self, node: usize) -> AgeKeeper {
+        let monitor = &self.nodes[node].as_ref().unwrap().keeper;
+        monitor.with(|monitor| monitor.clone().unwrap())
     }
 
     fn block_on(&self, node: usize, work: impl Future<Output = ()> + 'static) {
@@ -115,7 +116,7 @@ impl Three {
         self.start(node);
     }
 
-    /// After more than two rises of the counters.
+    /// Runs for more than two increments of the counters, then checks each node's status.
     #[track_caller]
     fn check(&self, expected: [Option<State>; 3]) {
         self.world.sim.run_for(12 * SECOND);
@@ -124,8 +125,8 @@ impl Three {
     }
 }
 
-/// As a broker does, which always has something to say to all others.
-async fn talk(rt: Runtime, core: Core, node: usize) {
+/// Sends to all other nodes continuously, as a broker does.
+async fn talk/*>keep_sending*/(rt: Runtime, core: Core, node: usize) {
     loop {
         for other in (0..3).filter(|other| *other != node as i32) {
             let _ = send(&core, (other, 0), corelog_peers::Lane::Urgent, 1, 1);
@@ -141,105 +142,105 @@ const OUTDATED: Option<State> = Some(State::Outdated);
 #[test]
 fn no_loss_of_power_makes_a_directory_outdated() {
     for seed in 0..8 {
-        let mut three = Three::new(seed);
+        let mut cluster = Three::new(seed);
         let mut random = corelog_base::Random::new(seed);
         for _ in 0..40 {
             let node = random.below(3) as usize;
-            three.kill(node);
-            three.start(node);
+            cluster.kill(node);
+            cluster.start(node);
             let longest = [20, 6_000][random.below(2) as usize];
-            three.world.sim.run_for(random.below(longest) as u32 * MS);
+            cluster.world.sim.run_for(random.below(longest) as u32 * MS);
         }
-        three.check([CURRENT; 3]);
+        cluster.check([CURRENT; 3]);
     }
 }
 
 #[test]
-fn a_backup_is_outdated_until_its_logs_say_so() {
-    let mut three = Three::new(1);
-    let backup = three.backup(0);
-    three.check([CURRENT; 3]);
-    // The peers remember it, and a start waits for one of them.
-    (1..3).for_each(|node| three.kill(node));
-    three.restore(0, &backup);
-    three.check([Some(State::Compares), None, None]);
-    assert_eq!(three.backup(0), backup, "it doesn't count on");
-    three.start(1);
-    three.check([OUTDATED, CURRENT, None]);
-    three.kill(0);
-    three.start(0);
-    three.check([OUTDATED, CURRENT, None]);
-    let keeper = three.keeper(0);
-    three.block_on(0, async move { keeper.hand_to_logs().await });
-    three.kill(0);
-    three.start(0);
-    three.start(2);
-    three.check([CURRENT; 3]);
-    three.restore(0, &backup);
-    three.check([OUTDATED, CURRENT, CURRENT]);
+fn a_backup_is_outdated_until_its_logs_say_so/*>a_backup_is_outdated_until_its_logs_record_that*/() {
+    let mut cluster = Three::new(1);
+    let backup = cluster.backup(0);
+    cluster.check([CURRENT; 3]);
+    // The peers have stored the counter, and startup waits for one of them.
+    (1..3).for_each(|node| cluster.kill(node));
+    cluster.restore(0, &backup);
+    cluster.check([Some(State::Compares), None, None]);
+    assert_eq!(cluster.backup(0), backup, "it doesn't count on");
+    cluster.start(1);
+    cluster.check([OUTDATED, CURRENT, None]);
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.check([OUTDATED, CURRENT, None]);
+    let monitor = cluster.keeper(0);
+    cluster.block_on(0, async move { monitor.hand_to_logs().await });
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.start(2);
+    cluster.check([CURRENT; 3]);
+    cluster.restore(0, &backup);
+    cluster.check([OUTDATED, CURRENT, CURRENT]);
 }
 
 #[test]
 fn a_peer_that_returns_late_still_shows_a_backup_outdated() {
-    let mut three = Three::new(2);
-    three.kill(1);
-    let backup = three.backup(0);
-    three.check([CURRENT, None, CURRENT]);
-    three.kill(2);
-    three.restore(0, &backup);
-    three.start(1);
-    // It counts past what node 2 has heard.
-    (0..3).for_each(|_| three.check([CURRENT, CURRENT, None]));
-    three.start(2);
-    three.check([Some(State::Overtaken), CURRENT, CURRENT]);
-    three.kill(2);
-    three.kill(0);
-    three.start(0);
-    three.check([OUTDATED, CURRENT, None]);
+    let mut cluster = Three::new(2);
+    cluster.kill(1);
+    let backup = cluster.backup(0);
+    cluster.check([CURRENT, None, CURRENT]);
+    cluster.kill(2);
+    cluster.restore(0, &backup);
+    cluster.start(1);
+    // Node 0 counts past the value that node 2 has seen.
+    (0..3).for_each(|_| cluster.check([CURRENT, CURRENT, None]));
+    cluster.start(2);
+    cluster.check([Some(State::Overtaken), CURRENT, CURRENT]);
+    cluster.kill(2);
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.check([OUTDATED, CURRENT, None]);
 }
 
 #[test]
 fn backups_that_never_served_leave_the_real_directories_current() {
-    let mut three = Three::new(6);
-    let backups = [0, 1].map(|node| three.backup(node));
-    three.check([CURRENT; 3]);
-    (0..2).for_each(|node| three.kill(node));
-    let real = [0, 1].map(|node| three.backup(node));
-    (0..2).for_each(|node| three.restore(node, &backups[node]));
-    three.check([OUTDATED, OUTDATED, CURRENT]);
-    (0..2).for_each(|node| three.kill(node));
-    (0..2).for_each(|node| three.restore(node, &real[node]));
-    three.check([CURRENT; 3]);
+    let mut cluster = Three::new(6);
+    let backups = [0, 1].map(|node| cluster.backup(node));
+    cluster.check([CURRENT; 3]);
+    (0..2).for_each(|node| cluster.kill(node));
+    let real = [0, 1].map(|node| cluster.backup(node));
+    (0..2).for_each(|node| cluster.restore(node, &backups[node]));
+    cluster.check([OUTDATED, OUTDATED, CURRENT]);
+    (0..2).for_each(|node| cluster.kill(node));
+    (0..2).for_each(|node| cluster.restore(node, &real[node]));
+    cluster.check([CURRENT; 3]);
 }
 
 #[test]
 fn a_stop_outdates_the_copies_from_before_it() {
-    let mut three = Three::new(3);
-    let backup = three.backup(0);
-    let keeper = three.keeper(0);
-    three.block_on(0, async move { keeper.stop().await });
-    three.restore(0, &backup);
-    three.check([OUTDATED, CURRENT, CURRENT]);
+    let mut cluster = Three::new(3);
+    let backup = cluster.backup(0);
+    let monitor = cluster.keeper(0);
+    cluster.block_on(0, async move { monitor.stop().await });
+    cluster.restore(0, &backup);
+    cluster.check([OUTDATED, CURRENT, CURRENT]);
 }
 
 #[test]
 fn nodes_that_are_restored_together_go_on() {
-    let mut three = Three::new(4);
-    let backups = [0, 1, 2].map(|node| three.backup(node));
-    three.check([CURRENT; 3]);
-    (0..3).for_each(|node| three.kill(node));
-    (0..3).for_each(|node| three.restore(node, &backups[node]));
-    three.check([CURRENT; 3]);
+    let mut cluster = Three::new(4);
+    let backups = [0, 1, 2].map(|node| cluster.backup(node));
+    cluster.check([CURRENT; 3]);
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..3).for_each(|node| cluster.restore(node, &backups[node]));
+    cluster.check([CURRENT; 3]);
 }
 
 #[test]
-fn a_peer_without_a_counter_counts_for_the_quorum_and_is_told_none() {
-    let mut three = Three::new(5);
-    (0..3).for_each(|node| three.kill(node));
-    let older = three.open(1);
+fn a_peer_without_a_counter_counts_for_the_quorum_and_is_told_none/*>a_peer_without_a_counter_counts_for_the_quorum_and_is_sent_none*/() {
+    let mut cluster = Three::new(5);
+    (0..3).for_each(|node| cluster.kill(node));
+    let older = cluster.open(1);
     older.attach();
-    three.start(0);
-    three.check([CURRENT, None, None]);
+    cluster.start(0);
+    cluster.check([CURRENT, None, None]);
     assert_eq!(older.log.with(|log| log.reaches.len()), 1);
     assert!(older.frames().len() > 100);
 }

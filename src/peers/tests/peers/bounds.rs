@@ -1,4 +1,4 @@
-//! Memory and time have bounds, and the urgent lane is not held up.
+//! Tests that memory and time are bounded, and that bulk traffic doesn't delay urgent traffic.
 
 use corelog_base::{CoreId, NodeId};
 use corelog_peers::{Dropped, Frame, Lane, Me, Options, Sent};
@@ -7,7 +7,7 @@ use crate::world::{MS, SECOND, World, me, number, send};
 
 const KIB: usize = 1 << 10;
 
-fn small() -> Options {
+fn small/*>small_limits*/() -> Options {
     Options {
         frame_bytes_max: 512 << 10,
         long_frames_version: Some(2),
@@ -20,23 +20,23 @@ fn small() -> Options {
 #[test]
 fn urgent_frames_overtake_bulk_ones_on_a_slow_link() {
     let world = World::new(3, 2);
-    let one = world.start(me(0, 0));
-    let other = world.start(me(1, 0));
+    let sender = world.start(me(0, 0));
+    let receiver = world.start(me(1, 0));
     world.sim.links(|links| links.slow(0, 1, 1 << 20));
     for round in 0..100 {
         // Far more than the link takes.
         for _ in 0..4 {
-            let _ = send(&one, (1, 0), Lane::Bulk, 1, 100 * KIB);
+            let _ = send(&sender, (1, 0), Lane::Bulk, 1, 100 * KIB);
         }
         world.sim.run_for(MS * 10);
-        other.frames();
-        assert_eq!(send(&one, (1, 0), Lane::Urgent, round, 100), Sent::Queued);
+        receiver.frames();
+        assert_eq!(send(&sender, (1, 0), Lane::Urgent, round, 100), Sent::Queued);
         world.until(MS * 5, || {
             let urgent = |frame: &Frame| frame.lane == Lane::Urgent && number(frame) == round;
-            other.frames().iter().any(urgent)
+            receiver.frames().iter().any(urgent)
         });
     }
-    assert!(one.peers.counts()[0].1.dropped_frames > 100);
+    assert!(sender.peers.counts()[0].1.dropped_frames > 100);
 }
 
 #[test]
@@ -46,15 +46,15 @@ fn a_receiver_holds_no_more_than_its_bound() {
         connections_max: 8,
         ..small()
     };
-    let one = world.start(me(0, 0));
-    let other = world.start(me(0, 1));
+    let sender = world.start(me(0, 0));
+    let sibling = world.start(me(0, 1));
     let third = world.start(me(1, 0));
     let receiver = world.start(me(2, 0));
     let mut held: Vec<Frame> = Vec::new();
     for _ in 0..200 {
-        // Two cores of one node share its part.
-        let _ = send(&one, (2, 0), Lane::Bulk, 1, 100 * KIB);
-        let _ = send(&other, (2, 0), Lane::Bulk, 1, 100 * KIB);
+        // Two cores of one node share that node's budget.
+        let _ = send(&sender, (2, 0), Lane::Bulk, 1, 100 * KIB);
+        let _ = send(&sibling, (2, 0), Lane::Bulk, 1, 100 * KIB);
         world.sim.run_for(MS);
         held.extend(receiver.frames());
         let bytes: usize = held.iter().map(|frame| frame.bytes.len()).sum();
@@ -62,18 +62,18 @@ fn a_receiver_holds_no_more_than_its_bound() {
     }
     assert_eq!(held.len(), 10);
     assert_eq!(
-        send(&one, (2, 0), Lane::Bulk, 1, 100 * KIB),
+        send(&sender, (2, 0), Lane::Bulk, 1, 100 * KIB),
         Sent::Dropped(Dropped::Full)
     );
-    // Neither its urgent frames nor other nodes are concerned.
-    assert_eq!(send(&one, (2, 0), Lane::Urgent, 2, 500 * KIB), Sent::Queued);
+    // Neither its urgent frames nor other nodes are affected.
+    assert_eq!(send(&sender, (2, 0), Lane::Urgent, 2, 500 * KIB), Sent::Queued);
     assert_eq!(send(&third, (2, 0), Lane::Bulk, 3, 500 * KIB), Sent::Queued);
-    let mut came = Vec::new();
+    let mut arrived = Vec::new();
     world.until(MS * 100, || {
-        came.extend(receiver.frames());
-        came.len() == 2
+        arrived.extend(receiver.frames());
+        arrived.len() == 2
     });
-    // It may take as long as it likes: who waits for memory is not taken for dead.
+    // A connection that waits for memory doesn't count as dead, however long it waits.
     world.sim.run_for(SECOND * 20);
     assert!(receiver.frames().is_empty());
     held.clear();
@@ -88,21 +88,21 @@ fn a_receiver_holds_no_more_than_its_bound() {
 fn lengths_have_a_bound() {
     let mut world = World::new(5, 2);
     world.options = small();
-    let one = world.start(me(0, 0));
-    let other = world.start(me(1, 0));
+    let sender = world.start(me(0, 0));
+    let receiver = world.start(me(1, 0));
     let too_long = Sent::Dropped(Dropped::TooLong);
-    assert_eq!(send(&one, (1, 0), Lane::Bulk, 1, 512 * KIB), too_long);
+    assert_eq!(send(&sender, (1, 0), Lane::Bulk, 1, 512 * KIB), too_long);
     assert_eq!(
-        send(&one, (1, 0), Lane::Bulk, 1, 512 * KIB - 8),
+        send(&sender, (1, 0), Lane::Bulk, 1, 512 * KIB - 8),
         Sent::Queued
     );
-    world.until(SECOND, || other.frames().len() == 1);
-    let empty = one
+    world.until(SECOND, || receiver.frames().len() == 1);
+    let empty = sender
         .peers
         .send(NodeId(1), CoreId(0), Lane::Urgent, Vec::new());
     assert_eq!(empty, Sent::Queued);
     world.until(SECOND, || {
-        let frames = other.frames();
+        let frames = receiver.frames();
         frames.len() == 1 && frames[0].bytes.is_empty()
     });
 }
@@ -131,17 +131,17 @@ fn connections_have_a_bound() {
 }
 
 #[test]
-fn nobody_is_sent_to_who_is_not_known() {
+fn nobody_is_sent_to_who_is_not_known/*>frames_for_unknown_or_unreachable_cores_are_dropped*/() {
     let world = World::new(7, 2);
-    let one = world.start(me(0, 0));
+    let sender = world.start(me(0, 0));
     let unknown = Sent::Dropped(Dropped::Unknown);
-    assert_eq!(send(&one, (7, 0), Lane::Urgent, 1, 10), unknown);
-    assert_eq!(send(&one, (1, 2), Lane::Urgent, 1, 10), unknown);
-    // Nobody listens there: the first frame waits for an attempt, later ones are told.
-    assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
+    assert_eq!(send(&sender, (7, 0), Lane::Urgent, 1, 10), unknown);
+    assert_eq!(send(&sender, (1, 2), Lane::Urgent, 1, 10), unknown);
+    // Nothing listens there. The first frame waits for an attempt, and later ones are dropped.
+    assert_eq!(send(&sender, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
     world.sim.run_for(MS * 5);
     let unreachable = Sent::Dropped(Dropped::Unreachable);
-    assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), unreachable);
+    assert_eq!(send(&sender, (1, 0), Lane::Urgent, 1, 10), unreachable);
 }
 
 #[test]
@@ -152,16 +152,16 @@ fn a_long_frame_goes_only_to_a_node_that_can_take_it() {
         versions: 1..=2,
         ..me(node, 0)
     };
-    let one = world.start(newer(0));
-    let other = world.start(newer(1));
+    let sender = world.start(newer(0));
+    let receiver = world.start(newer(1));
     let _older = world.start(me(2, 0));
     for node in [1, 2] {
-        assert_eq!(send(&one, (node, 0), Lane::Urgent, 0, 1), Sent::Queued);
-        world.until(SECOND, || one.last_reach(node).is_some());
+        assert_eq!(send(&sender, (node, 0), Lane::Urgent, 0, 1), Sent::Queued);
+        world.until(SECOND, || sender.last_reach(node).is_some());
     }
     let too_long = Sent::Dropped(Dropped::TooLong);
-    assert_eq!(send(&one, (2, 0), Lane::Bulk, 1, 3000 * KIB), too_long);
-    assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 3000 * KIB), too_long);
-    assert_eq!(send(&one, (1, 0), Lane::Bulk, 1, 3000 * KIB), Sent::Queued);
-    world.until(SECOND, || other.frames().iter().any(|f| number(f) == 1));
+    assert_eq!(send(&sender, (2, 0), Lane::Bulk, 1, 3000 * KIB), too_long);
+    assert_eq!(send(&sender, (1, 0), Lane::Urgent, 1, 3000 * KIB), too_long);
+    assert_eq!(send(&sender, (1, 0), Lane::Bulk, 1, 3000 * KIB), Sent::Queued);
+    world.until(SECOND, || receiver.frames().iter().any(|frame| number(frame) == 1));
 }

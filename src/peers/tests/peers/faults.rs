@@ -1,4 +1,4 @@
-//! What arrives is what was sent, whatever the network and the machines do.
+//! Tests that frames arrive intact and in order under faults of the network and the machines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,27 +13,28 @@ const NODES: i32 = 3;
 const CORES: u16 = 2;
 const SEEDS: u64 = 12;
 
-/// After everything is well again, frames arrive within this time: a connection that hangs is noticed
-/// after two seconds, and an attempt that hangs after one.
-const RECOVERY: Duration = Duration::from_millis(3500);
+/// How soon frames must arrive after all faults end. A hanging connection is noticed after two
+/// seconds, and a hanging attempt after one.
+const RECOVERY/*>RECOVERY_TIME_MAX*/: Duration = Duration::from_millis(3500);
 
-/// A node and a core of it.
-type Place = (i32, u16);
+/// A node id and one of its cores.
+type Place/*>NodeCore*/ = (i32, u16);
 
-struct Run {
+/// One simulated run, with random traffic and random faults.
+struct Run/*>FaultRun*/ {
     world: World,
     random: Random,
     cores: BTreeMap<Place, Core>,
-    next: u64,
-    /// The highest number of each lane between two cores, since either of them started.
+    next/*>last_number*/: u64,
+    /// The highest frame number per sender, receiver and class, since either core started.
     seen: BTreeMap<(Place, Place, Lane), u64>,
     arrived: u64,
-    /// Of each node; empty if they have no certificates.
+    /// The TLS state of each node. Empty if the nodes have no certificates.
     tls: Vec<MutualTls>,
 }
 
 impl Run {
-    /// With a stage, nodes have certificates.
+    /// Starts all nodes. They have certificates if a stage is given.
     fn new(seed: u64, stage: Option<Stage>) -> Self {
         let world = World::new(seed, NODES as usize);
         let tls = stage.map_or_else(Vec::new, |stage| {
@@ -72,18 +73,18 @@ impl Run {
             .retain(|(from, to, _), _| from.0 != node && to.0 != node);
     }
 
-    fn core(&mut self) -> Place {
+    fn core/*>random_core*/(&mut self) -> Place {
         let node = self.random.below(NODES as u64) as i32;
         (node, self.random.below(u64::from(CORES)) as u16)
     }
 
-    fn send(&mut self) {
+    fn send/*>send_random_frame*/(&mut self) {
         let from = self.core();
         let to = self.core();
         if from.0 == to.0 {
             return;
         }
-        let lane = if self.random.chance(500) {
+        let class = if self.random.chance(500) {
             Lane::Urgent
         } else {
             Lane::Bulk
@@ -94,14 +95,14 @@ impl Run {
             _ => self.random.below(2000),
         };
         self.next += 1;
-        // What is dropped does not arrive, which is all that is expected of it.
-        let _ = send(&self.cores[&from], to, lane, self.next, bytes as usize);
+        // A dropped frame doesn't arrive, which the checks allow.
+        let _ = send(&self.cores[&from], to, class, self.next, bytes as usize);
     }
 
-    fn harm(&mut self) {
-        let one = self.core().0;
+    fn harm/*>inject_fault*/(&mut self) {
+        let victim = self.core().0;
         let other = self.core().0;
-        let a = one as usize;
+        let a = victim as usize;
         let b = other as usize;
         match self.random.below(8) {
             0 => self.world.sim.links(|links| links.cut(a, b)),
@@ -122,16 +123,16 @@ impl Run {
                 } else {
                     self.world.hosts[a].power_loss()
                 }
-                self.start(one);
+                self.start(victim);
             }
         }
     }
 
-    /// One node goes to the next stage, if all confirm the one before.
-    fn advance(&mut self) {
+    /// Moves one node to the next stage, if all have confirmed the previous one.
+    fn advance/*>advance_tls_stage*/(&mut self) {
         let confirms = |stage| {
-            let mut all = self.tls.iter();
-            all.all(|tls| tls.stage() >= stage && (stage < Stage::Dial || tls.plain_links() == 0))
+            let mut nodes = self.tls.iter();
+            nodes.all(|tls| tls.stage() >= stage && (stage < Stage::Dial || tls.plain_links() == 0))
         };
         let mut stages = [Stage::Accept, Stage::Dial, Stage::Require].into_iter();
         if let Some(next) = stages.find(|stage| !confirms(*stage)) {
@@ -139,41 +140,41 @@ impl Run {
         }
     }
 
-    /// Frames are whole, and each lane's come in order, none twice.
+    /// Checks that frames are intact, and that those of each route arrive in order and only once.
     fn check(&mut self) {
         for (to, core) in &self.cores {
             for frame in core.frames() {
                 let number = number(&frame);
-                let way = ((frame.from.0, frame.core.0), *to, frame.lane);
-                let before = self.seen.insert(way, number);
-                assert!(before < Some(number), "{way:?}: {number} after {before:?}");
+                let route = ((frame.from.0, frame.core.0), *to, frame.lane);
+                let before = self.seen.insert(route, number);
+                assert!(before < Some(number), "{route:?}: {number} after {before:?}");
                 self.arrived += 1;
             }
         }
     }
 
-    /// Every core reaches every other one on both lanes.
-    fn recovers(&mut self) {
+    /// Heals the network, and checks that every core reaches every other in both traffic classes.
+    fn recovers/*>check_recovery*/(&mut self) {
         self.world.sim.links(|links| links.heal());
         let began = self.world.sim.now();
         let mut silent: Vec<_> = Vec::new();
         for from in self.cores.keys() {
             let others = self.cores.keys().filter(|to| to.0 != from.0);
-            let lanes = others.flat_map(|to| [(*to, Lane::Urgent), (*to, Lane::Bulk)]);
-            silent.extend(lanes.map(|(to, lane)| (*from, to, lane)));
+            let targets = others.flat_map(|to| [(*to, Lane::Urgent), (*to, Lane::Bulk)]);
+            silent.extend(targets.map(|(to, class)| (*from, to, class)));
         }
         let first = self.next + 1;
         while !silent.is_empty() {
             let took = self.world.sim.now().since(began);
             assert!(took < RECOVERY, "no way after {took:?}: {silent:?}");
-            for (from, to, lane) in &silent {
+            for (from, to, class) in &silent {
                 self.next += 1;
-                let _ = send(&self.cores[from], *to, *lane, self.next, 100);
+                let _ = send(&self.cores[from], *to, *class, self.next, 100);
             }
             self.world.sim.run_for(MS * 10);
             self.check();
             let seen = &self.seen;
-            silent.retain(|way| seen.get(way).is_none_or(|number| *number < first));
+            silent.retain(|route| seen.get(route).is_none_or(|number| *number < first));
         }
     }
 }
@@ -237,107 +238,107 @@ fn tls_is_turned_on_whatever_the_network_and_the_machines_do() {
 fn a_killed_process_is_known_within_ten_milliseconds() {
     for seed in 0..20 {
         let world = World::new(seed, 2);
-        let one = world.start(me(0, 0));
+        let local = world.start(me(0, 0));
         let other = world.start(me(1, 0));
-        assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
+        assert_eq!(send(&local, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
         world.until(SECOND, || !other.frames().is_empty());
-        assert_eq!(one.last_reach(1), Some(Reach::Connected));
+        assert_eq!(local.last_reach(1), Some(Reach::Connected));
         assert_eq!(other.last_reach(0), Some(Reach::Connected));
         world.sim.run_for(SECOND * 3);
-        // Who only ever received learns it as fast as who has sent.
-        let (killed, left) = match seed % 2 {
-            0 => (1, &one),
+        // A node that has only received notices it as fast as one that has sent.
+        let (killed, survivor) = match seed % 2 {
+            0 => (1, &local),
             _ => (0, &other),
         };
         world.hosts[killed as usize].kill();
-        world.until(MS * 10, || left.last_reach(killed) == Some(Reach::Lost));
-        let told: Vec<Reach> = left
+        world.until(MS * 10, || survivor.last_reach(killed) == Some(Reach::Lost));
+        let reported: Vec<Reach> = survivor
             .log
             .with(|log| log.reaches.iter().map(|r| r.2).collect());
-        assert_eq!(told, [Reach::Connected, Reach::Lost]);
-        // It is back, and says so by itself.
-        let back = world.start(me(killed, 0));
+        assert_eq!(reported, [Reach::Connected, Reach::Lost]);
+        // The node is back, and connects by itself.
+        let restarted = world.start(me(killed, 0));
         assert_eq!(
-            send(&back, (1 - killed, 0), Lane::Urgent, 2, 10),
+            send(&restarted, (1 - killed, 0), Lane::Urgent, 2, 10),
             Sent::Queued
         );
         world.until(MS * 10, || {
-            left.last_reach(killed) == Some(Reach::Connected)
+            survivor.last_reach(killed) == Some(Reach::Connected)
         });
-        assert_eq!(send(left, (killed, 0), Lane::Bulk, 3, 10), Sent::Queued);
-        world.until(MS * 10, || !back.frames().is_empty());
+        assert_eq!(send(survivor, (killed, 0), Lane::Bulk, 3, 10), Sent::Queued);
+        world.until(MS * 10, || !restarted.frames().is_empty());
     }
 }
 
 #[test]
 fn a_core_that_is_gone_is_no_end_of_its_node() {
     let world = World::new(2, 2);
-    let one = world.start(me(0, 0));
+    let local = world.start(me(0, 0));
     let first = world.start(me(1, 0));
     let second = world.start(me(1, 1));
-    assert_eq!(send(&one, (1, 1), Lane::Urgent, 1, 10), Sent::Queued);
+    assert_eq!(send(&local, (1, 1), Lane::Urgent, 1, 10), Sent::Queued);
     world.until(SECOND, || !second.frames().is_empty());
     let peers = second.peers.clone();
     world
         .sim
         .block_on(&world.hosts[1], async move { peers.close().await });
     world.sim.run_for(MS * 100);
-    let told = |core: &Core| {
+    let reported = |core: &Core| {
         core.log
             .with(|log| log.reaches.iter().map(|r| r.2).collect())
     };
-    let told: Vec<Reach> = told(&one);
-    assert_eq!(told, [Reach::Connected, Reach::Lost, Reach::Connected]);
+    let reported: Vec<Reach> = reported(&local);
+    assert_eq!(reported, [Reach::Connected, Reach::Lost, Reach::Connected]);
     assert_eq!(first.last_reach(0), Some(Reach::Connected));
-    // The node comes back with one core, and is found although only the other one is asked for.
+    // The node returns with one core, and is found although frames go only to the other core.
     world.hosts[1].kill();
-    world.until(MS * 10, || one.last_reach(1) == Some(Reach::Lost));
+    world.until(MS * 10, || local.last_reach(1) == Some(Reach::Lost));
     let _first = world.start(me(1, 0));
     world.until(SECOND, || {
-        let _ = send(&one, (1, 1), Lane::Urgent, 2, 10);
-        one.last_reach(1) == Some(Reach::Connected)
+        let _ = send(&local, (1, 1), Lane::Urgent, 2, 10);
+        local.last_reach(1) == Some(Reach::Connected)
     });
 }
 
 #[test]
 fn silence_is_noticed_on_both_sides() {
     let world = World::new(1, 2);
-    let one = world.start(me(0, 0));
+    let local = world.start(me(0, 0));
     let other = world.start(me(1, 1));
-    assert_eq!(send(&one, (1, 1), Lane::Bulk, 1, 10), Sent::Queued);
+    assert_eq!(send(&local, (1, 1), Lane::Bulk, 1, 10), Sent::Queued);
     world.until(SECOND, || !other.frames().is_empty());
     // An idle connection lives on.
     world.sim.run_for(SECOND * 60);
-    assert_eq!(one.last_reach(1), Some(Reach::Connected));
-    assert_eq!(one.log.with(|log| log.reaches.len()), 1);
+    assert_eq!(local.last_reach(1), Some(Reach::Connected));
+    assert_eq!(local.log.with(|log| log.reaches.len()), 1);
     world.hosts[1].power_loss();
-    world.until(SECOND * 3, || one.last_reach(1) == Some(Reach::Lost));
+    world.until(SECOND * 3, || local.last_reach(1) == Some(Reach::Lost));
     let other = world.start(me(1, 1));
     assert_eq!(send(&other, (0, 0), Lane::Bulk, 2, 10), Sent::Queued);
-    world.until(SECOND * 2, || !one.frames().is_empty());
+    world.until(SECOND * 2, || !local.frames().is_empty());
     world.hosts[0].power_loss();
     world.until(SECOND * 3, || other.last_reach(0) == Some(Reach::Lost));
 }
 
 #[test]
-fn an_end_that_is_closed_says_nothing_more() {
+fn an_end_that_is_closed_says_nothing_more/*>a_closed_endpoint_reports_nothing_more*/() {
     let world = World::new(1, 2);
-    let one = world.start(me(0, 0));
+    let local = world.start(me(0, 0));
     let other = world.start(me(1, 0));
-    assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
-    assert_eq!(send(&one, (1, 1), Lane::Urgent, 1, 10), Sent::Queued);
+    assert_eq!(send(&local, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
+    assert_eq!(send(&local, (1, 1), Lane::Urgent, 1, 10), Sent::Queued);
     world.until(SECOND, || !other.frames().is_empty());
-    let peers = one.peers.clone();
+    let peers = local.peers.clone();
     let began = world.sim.now();
     world
         .sim
         .block_on(&world.hosts[0], async move { peers.close().await });
     assert!(world.sim.now().since(began) < MS * 10);
-    assert_eq!(one.last_reach(1), Some(Reach::Connected));
+    assert_eq!(local.last_reach(1), Some(Reach::Connected));
     let closed = Sent::Dropped(corelog_peers::Dropped::Closed);
-    assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), closed);
+    assert_eq!(send(&local, (1, 0), Lane::Urgent, 1, 10), closed);
     world.until(MS * 10, || other.last_reach(0) == Some(Reach::Lost));
-    let counts = one.peers.counts();
+    let counts = local.peers.counts();
     assert_eq!(counts[0].0, NodeId(1));
     assert_eq!(
         (counts[0].1.sent_frames, counts[0].1.dropped_frames),
@@ -348,11 +349,11 @@ fn an_end_that_is_closed_says_nothing_more() {
 #[test]
 fn a_sender_learns_what_is_lost_although_the_node_is_there() {
     let world = World::new(3, 2);
-    let one = world.start(me(0, 0));
+    let local = world.start(me(0, 0));
     let first = world.start(me(1, 0));
     let second = world.start(me(1, 1));
     for core in [0, 1] {
-        assert_eq!(send(&one, (1, core), Lane::Urgent, 1, 10), Sent::Queued);
+        assert_eq!(send(&local, (1, core), Lane::Urgent, 1, 10), Sent::Queued);
     }
     world.until(SECOND, || {
         !first.frames().is_empty() && !second.frames().is_empty()
@@ -361,50 +362,50 @@ fn a_sender_learns_what_is_lost_although_the_node_is_there() {
     world
         .sim
         .block_on(&world.hosts[1], async move { peers.close().await });
-    world.until(MS * 10, || one.log.with(|log| !log.lost.is_empty()));
-    assert_eq!(one.last_reach(1), Some(Reach::Connected));
+    world.until(MS * 10, || local.log.with(|log| !log.lost.is_empty()));
+    assert_eq!(local.last_reach(1), Some(Reach::Connected));
 }
 
 #[test]
 fn a_node_that_was_never_there_is_no_node_that_can_be_reached() {
     let world = World::new(4, 3);
-    let one = world.start(me(0, 0));
-    // One machine refuses connections, and nothing is heard of the other one.
+    let local = world.start(me(0, 0));
+    // One machine refuses connections, and the other one doesn't respond.
     world.sim.links(|links| links.cut(0, 2));
     for node in [1, 2] {
-        assert_eq!(send(&one, (node, 1), Lane::Urgent, 1, 10), Sent::Queued);
-        assert_eq!(one.last_reach(node), None);
+        assert_eq!(send(&local, (node, 1), Lane::Urgent, 1, 10), Sent::Queued);
+        assert_eq!(local.last_reach(node), None);
     }
-    world.until(MS * 10, || one.last_reach(1) == Some(Reach::Lost));
-    world.until(SECOND * 3, || one.last_reach(2) == Some(Reach::Lost));
+    world.until(MS * 10, || local.last_reach(1) == Some(Reach::Lost));
+    world.until(SECOND * 3, || local.last_reach(2) == Some(Reach::Lost));
 }
 
 #[test]
 fn a_restart_is_noticed_although_the_node_was_always_there() {
     let world = World::new(5, 2);
-    let life = |process| Me {
+    let with_process = |process| Me {
         process: [process; 3],
         ..me(1, 0)
     };
-    let one = world.start(me(0, 0));
-    let other = world.start(life(1));
+    let local = world.start(me(0, 0));
+    let other = world.start(with_process(1));
     assert_eq!(send(&other, (0, 0), Lane::Urgent, 1, 10), Sent::Queued);
-    world.until(SECOND, || !one.frames().is_empty());
-    // Nothing tells that the machine has lost its power, and it is back before anybody asks.
+    world.until(SECOND, || !local.frames().is_empty());
+    // The power loss closes no connection, and the machine is back before its silence is noticed.
     world.hosts[1].power_loss();
-    let other = world.start(life(2));
+    let other = world.start(with_process(2));
     assert_eq!(send(&other, (0, 0), Lane::Urgent, 2, 10), Sent::Queued);
-    world.until(SECOND, || !one.frames().is_empty());
-    let told: Vec<Reach> = one
+    world.until(SECOND, || !local.frames().is_empty());
+    let reported: Vec<Reach> = local
         .log
         .with(|log| log.reaches.iter().map(|r| r.2).collect());
-    assert_eq!(told, [Reach::Connected, Reach::Lost, Reach::Connected]);
+    assert_eq!(reported, [Reach::Connected, Reach::Lost, Reach::Connected]);
 }
 
 #[test]
 fn each_address_of_a_node_is_tried_and_the_right_one_is_kept() {
     let world = World::new(11, 4);
-    let one = world.start(me(0, 0));
+    let local = world.start(me(0, 0));
     let other = world.start(me(3, 0));
     // Another node is at the first address, and nobody listens at the second one.
     let _wrong = world.start(me(1, 0));
@@ -413,10 +414,10 @@ fn each_address_of_a_node_is_tried_and_the_right_one_is_kept() {
         address: address(1),
         ..crate::world::place(NodeId(3))
     };
-    one.peers
+    local.peers
         .know_any_of(NodeId(3), first, vec![address(2), address(3)]);
-    assert_eq!(send(&one, (3, 0), Lane::Urgent, 1, 10), Sent::Queued);
-    world.until(SECOND, || one.last_reach(3) == Some(Reach::Connected));
-    assert_eq!(send(&one, (3, 0), Lane::Bulk, 2, 10), Sent::Queued);
-    world.until(SECOND, || other.frames().iter().any(|f| number(f) == 2));
+    assert_eq!(send(&local, (3, 0), Lane::Urgent, 1, 10), Sent::Queued);
+    world.until(SECOND, || local.last_reach(3) == Some(Reach::Connected));
+    assert_eq!(send(&local, (3, 0), Lane::Bulk, 2, 10), Sent::Queued);
+    world.until(SECOND, || other.frames().iter().any(|frame| number(frame) == 2));
 }

@@ -12,12 +12,12 @@ use corelog_rt::{CorePlan, Notify, Runtime, RuntimeKind, Shared, timeout};
 use crate::world::{me, number, payload};
 
 const FRAMES: u64 = 2000;
-/// Far more than anything here takes on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time limit of each wait. It is far more than anything here takes on a loaded machine.
+const PATIENCE/*>WAIT_MAX*/: Duration = Duration::from_secs(60);
 
-/// The last number of each lane, and the last news of the other node.
+/// The last frame number of each traffic class, and the other node's reachability.
 #[derive(Default)]
-struct Seen {
+struct Seen/*>Observed*/ {
     urgent: u64,
     bulk: u64,
     reach: Option<Reach>,
@@ -26,7 +26,7 @@ struct Seen {
 #[derive(Clone)]
 struct Watcher {
     seen: Shared<Seen>,
-    news: Notify,
+    news/*>updated*/: Notify,
 }
 
 impl Receiver for Watcher {
@@ -51,9 +51,9 @@ impl Receiver for Watcher {
 }
 
 impl Watcher {
-    async fn until(&self, rt: &Runtime, is_there: impl Fn(&mut Seen) -> bool) {
+    async fn until(&self, rt: &Runtime, condition: impl Fn(&mut Seen) -> bool) {
         let waiting = async {
-            while !self.seen.with(|seen| is_there(seen)) {
+            while !self.seen.with(|seen| condition(seen)) {
                 self.news.notified().await;
             }
         };
@@ -61,39 +61,39 @@ impl Watcher {
     }
 }
 
-/// Where the two nodes listen, once both do.
-struct Meeting {
+/// Lets the two nodes learn each other's address once both listen.
+struct Meeting/*>AddressExchange*/ {
     addresses: Mutex<[Option<SocketAddr>; 2]>,
-    both: Barrier,
+    both/*>barrier*/: Barrier,
 }
 
-async fn node(rt: Runtime, meeting: Arc<Meeting>) {
-    let mine = rt.core().0;
+async fn node/*>run_node*/(rt: Runtime, exchange: Arc<Meeting>) {
+    let local_id = rt.core().0;
     let other = 1 - rt.core().0;
     let watcher = Watcher {
         seen: Shared::new(Seen::default()),
         news: Notify::new(),
     };
-    let me = Me {
+    let local = Me {
         core: CoreId(0),
-        ..me(i32::from(mine), 0)
+        ..me(i32::from(local_id), 0)
     };
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let peers = Peers::open(rt.clone(), me, listen, Options::default());
+    let peers = Peers::open(rt.clone(), local, listen, Options::default());
     let peers = peers.await.unwrap();
     peers.attach(watcher.clone());
-    meeting.addresses.lock().unwrap()[usize::from(mine)] = Some(peers.address());
-    meeting.both.wait();
-    let address = meeting.addresses.lock().unwrap()[usize::from(other)].unwrap();
+    exchange.addresses.lock().unwrap()[usize::from(local_id)] = Some(peers.address());
+    exchange.both.wait();
+    let address = exchange.addresses.lock().unwrap()[usize::from(other)].unwrap();
     let to = NodeId(i32::from(other));
     let core = CoreId(0);
-    let place = Place {
+    let location = Place {
         address,
         cores: 1,
         incarnation: 100 + u64::from(other),
     };
-    peers.know(to, place);
-    if mine == 0 {
+    peers.know(to, location);
+    if local_id == 0 {
         for round in 1..=FRAMES {
             let bytes = if round % 500 == 0 {
                 2 << 20
@@ -107,10 +107,10 @@ async fn node(rt: Runtime, meeting: Arc<Meeting>) {
         watcher.until(&rt, |seen| seen.urgent == 1).await;
         peers.close().await;
     } else {
-        let all = |seen: &mut Seen| seen.urgent == FRAMES && seen.bulk == FRAMES;
-        watcher.until(&rt, all).await;
-        let thanks: Vec<Bytes> = payload(1, 10);
-        assert_eq!(peers.send(to, core, Lane::Urgent, thanks), Sent::Queued);
+        let has_all = |seen: &mut Seen| seen.urgent == FRAMES && seen.bulk == FRAMES;
+        watcher.until(&rt, has_all).await;
+        let ack: Vec<Bytes> = payload(1, 10);
+        assert_eq!(peers.send(to, core, Lane::Urgent, ack), Sent::Queued);
         watcher
             .until(&rt, |seen| seen.reach == Some(Reach::Lost))
             .await;
@@ -119,7 +119,7 @@ async fn node(rt: Runtime, meeting: Arc<Meeting>) {
 }
 
 fn check(kind: RuntimeKind) {
-    let meeting = Arc::new(Meeting {
+    let exchange = Arc::new(Meeting {
         addresses: Mutex::default(),
         both: Barrier::new(2),
     });
@@ -127,7 +127,7 @@ fn check(kind: RuntimeKind) {
         core: CoreId(core),
         cpu: None,
     });
-    let main = move |rt| node(rt, Arc::clone(&meeting));
+    let main = move |rt| node(rt, Arc::clone(&exchange));
     let cores = corelog_rt::start(kind, plans.to_vec(), corelog_rt::Options::default(), main);
     cores.unwrap().join();
 }

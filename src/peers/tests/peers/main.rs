@@ -2,9 +2,9 @@
 
 mod age;
 mod bounds;
-mod exchange;
+mod exchange/*>query*/;
 mod faults;
-mod greeting;
+mod greeting/*>handshake*/;
 mod loopback;
 mod relay;
 mod tls;

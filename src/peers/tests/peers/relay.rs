@@ -9,7 +9,7 @@ use crate::world::{Core, MS, SECOND, World, me, number, place, send};
 
 const CORES: [u16; 2] = [7, 6];
 
-/// Node 0 has relays. Node 1 has none, as one of an earlier version.
+/// Starts all cores of a node. Node 0 has relays. Node 1 has none, like an earlier version.
 fn start(world: &World, node: i32) -> Vec<Core> {
     let cores = CORES[node as usize];
     let other = 1 - node;
@@ -19,11 +19,11 @@ fn start(world: &World, node: i32) -> Vec<Core> {
             cores,
             ..me(node, core)
         });
-        let there = Place {
+        let location = Place {
             cores: CORES[other as usize],
             ..place(NodeId(other))
         };
-        started.peers.know(NodeId(other), there);
+        started.peers.know(NodeId(other), location);
         if node == 0 {
             started.peers.relay(&relays);
         }
@@ -40,8 +40,8 @@ fn all_cores_reach_all_cores_in_order_over_few_connections() {
     for round in 0..20 {
         for (from, sender) in (0..).zip(&senders) {
             for to in 0..CORES[1] {
-                for lane in [Lane::Urgent, Lane::Bulk] {
-                    let sent = send(sender, (1, to), lane, from * 100 + round, 2000);
+                for class in [Lane::Urgent, Lane::Bulk] {
+                    let sent = send(sender, (1, to), class, from * 100 + round, 2000);
                     assert_eq!(sent, Sent::Queued);
                 }
             }
@@ -53,9 +53,9 @@ fn all_cores_reach_all_cores_in_order_over_few_connections() {
     for (to, receiver) in receivers.iter().enumerate() {
         let frames = receiver.frames();
         connections.extend(frames.iter().map(|frame| (frame.core, to, frame.lane)));
-        for lane in [Lane::Urgent, Lane::Bulk] {
+        for class in [Lane::Urgent, Lane::Bulk] {
             for from in 0..u64::from(CORES[0]) {
-                let numbers = frames.iter().filter(|f| f.lane == lane).map(number);
+                let numbers = frames.iter().filter(|f| f.lane == class).map(number);
                 let rounds = numbers.filter(|n| n / 100 == from).map(|n| n % 100);
                 assert_eq!(Vec::from_iter(rounds), Vec::from_iter(0..20));
             }
@@ -67,7 +67,7 @@ fn all_cores_reach_all_cores_in_order_over_few_connections() {
 }
 
 #[test]
-fn a_core_that_only_sends_by_a_carrier_hears_of_losses_and_of_a_dead_node() {
+fn a_core_that_only_sends_by_a_carrier_hears_of_losses_and_of_a_dead_node/*>a_core_that_only_sends_by_a_carrier_learns_of_losses_and_of_a_dead_node*/() {
     let world = World::new(2, 2);
     let senders = start(&world, 0);
     let receivers = start(&world, 1);
@@ -128,7 +128,8 @@ fn each_sender_has_its_share_of_a_carriers_queue() {
     assert_eq!(receivers[2].frames().len(), 3 * senders.len());
 }
 
-/// The carrier has nothing to do with the node itself, so it doesn't hear of its return. A question is sent only once.
+/// The carrier has no traffic of its own with the node, so it doesn't notice its return. The frame
+/// matters because a request is sent only once.
 #[test]
 fn the_first_frame_for_a_node_that_is_back_arrives_although_its_carrier_failed_before() {
     let world = World::new(5, 2);

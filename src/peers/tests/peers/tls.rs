@@ -1,4 +1,4 @@
-//! Mutual TLS: who gets in, and that turning it on and renewing disturb nothing.
+//! Tests which certificates mutual TLS accepts, and that turning it on and renewing lose nothing.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::world::{Core, MS, SECOND, World, me, number, place, send};
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// The authority of a simulated cluster.
-pub(crate) struct Certificates(Authority);
+pub(crate) struct Certificates/*>TestIssuer*/(Authority);
 
 impl Certificates {
     pub(crate) fn new(world: &World) -> Self {
@@ -52,8 +52,8 @@ fn start(world: &World, node: i32, tls: Option<&MutualTls>) -> Core {
     core
 }
 
-/// What node 0 says of a cluster that has given out replicas for two nodes.
-fn about(members: &[i32]) -> Introduction {
+/// Returns node 0's introduction, in a cluster that has assigned replica ids to two nodes.
+fn about/*>introduction*/(members: &[i32]) -> Introduction {
     let member = |node| {
         format!(
             r#"{{"node":{node},"name":"n","incarnation":{}}}"#,
@@ -70,8 +70,8 @@ fn about(members: &[i32]) -> Introduction {
     serde_json::from_str(&text).unwrap()
 }
 
-/// Whether a frame gets from node 0 to node 1, and whether one gets back.
-fn talk(world: &World, cores: [&Core; 2]) -> [bool; 2] {
+/// Returns whether a frame gets from node 0 to node 1, and whether one gets back.
+fn talk/*>exchange_frames*/(world: &World, cores: [&Core; 2]) -> [bool; 2] {
     for _ in 0..10 {
         let _ = send(cores[0], (1, 0), Lane::Urgent, 1, 10);
         let _ = send(cores[1], (0, 0), Lane::Bulk, 1, 10);
@@ -80,17 +80,17 @@ fn talk(world: &World, cores: [&Core; 2]) -> [bool; 2] {
     [cores[1], cores[0]].map(|core| !core.frames().is_empty())
 }
 
-/// Node 1's machine asks node 0 who it is.
-fn question(world: &World, tls: Option<MutualTls>) -> Option<Result<Introduction, Refusal>> {
+/// Sends an identity query from node 1's machine to node 0.
+fn question/*>query_node*/(world: &World, tls: Option<MutualTls>) -> Option<Result<Introduction, Refusal>> {
     let rt = world.hosts[1].runtime(CoreId(0));
     let secret = me(1, 0).secret;
-    let asking = async move {
-        let question = Question::new([3; 16], secret.clone());
+    let sending = async move {
+        let query = Question::new([3; 16], secret.clone());
         let stream = rt.connect(place(NodeId(0)).address).await.ok()?;
         let stream = Credentials { secret, tls }.dial(&rt, stream).await.ok()?;
-        ask(&stream, &question, None).await.ok()
+        ask(&stream, &query, None).await.ok()
     };
-    world.sim.block_on(&world.hosts[1], asking)
+    world.sim.block_on(&world.hosts[1], sending)
 }
 
 #[test]
@@ -100,8 +100,9 @@ fn only_the_certificate_of_this_very_member_gets_frames_through() {
         replica: 2,
         incarnation: 7,
     });
-    // What node 1 shows, whether its authority is the cluster's, and whether that is enough for a question and a frame.
-    for (holder, is_ours, expected) in [
+    // Node 1's certificate, whether the cluster's authority has signed it, and whether a query and
+    // a frame pass.
+    for (holder, is_trusted, expected) in [
         (Some(member(1)), true, (true, true)),
         (Some(member(2)), true, (true, false)),
         (Some(earlier), true, (true, false)),
@@ -112,23 +113,23 @@ fn only_the_certificate_of_this_very_member_gets_frames_through() {
         (None, true, (false, false)),
     ] {
         let world = World::new(1, 2);
-        let ours = Certificates::new(&world);
-        let theirs = Certificates::new(&world);
+        let issuer = Certificates::new(&world);
+        let foreign = Certificates::new(&world);
         let first = start(
             &world,
             0,
-            Some(&ours.tls(&world, member(0), Stage::Require)),
+            Some(&issuer.tls(&world, member(0), Stage::Require)),
         );
         first.peers.introduce(about(&[0, 1, 2]));
-        // It trusts the cluster in any case, so node 0 is who refuses.
-        let shown = holder.map(|holder| {
-            let identity = if is_ours { &ours } else { &theirs }.issue(&world, holder, HOUR);
-            MutualTls::new(ours.0.anchor(), &identity, Stage::Require)
+        // Node 1 always trusts the cluster, so any refusal is node 0's.
+        let presented = holder.map(|holder| {
+            let identity = if is_trusted { &issuer } else { &foreign }.issue(&world, holder, HOUR);
+            MutualTls::new(issuer.0.anchor(), &identity, Stage::Require)
         });
-        let second = start(&world, 1, shown.as_ref());
-        let case = format!("{holder:?} {is_ours}");
+        let second = start(&world, 1, presented.as_ref());
+        let case = format!("{holder:?} {is_trusted}");
         assert_eq!(talk(&world, [&first, &second]), [expected.1; 2], "{case}");
-        let is_answered = matches!(question(&world, shown), Some(Ok(_)));
+        let is_answered = matches!(question(&world, presented), Some(Ok(_)));
         assert_eq!(is_answered, expected.0, "{case}");
     }
 }
@@ -136,8 +137,8 @@ fn only_the_certificate_of_this_very_member_gets_frames_through() {
 #[test]
 fn without_a_certificate_only_a_request_is_answered() {
     let world = World::new(1, 2);
-    let ours = Certificates::new(&world);
-    let tls = ours.tls(&world, member(0), Stage::Require);
+    let issuer = Certificates::new(&world);
+    let tls = issuer.tls(&world, member(0), Stage::Require);
     tls.attend(|from, content| {
         Box::pin(async move { format!("{:?} {}", from.holder, content.len()).into_bytes() })
     });
@@ -146,7 +147,7 @@ fn without_a_certificate_only_a_request_is_answered() {
     assert_eq!(question(&world, None), Some(Err(Refusal::TlsRequired)));
     let rt = world.hosts[1].runtime(CoreId(0));
     let connector =
-        Connector::from_config(client_config(vec![ours.0.anchor().fingerprint()], None));
+        Connector::from_config(client_config(vec![issuer.0.anchor().fingerprint()], None));
     world.sim.block_on(&world.hosts[1], async move {
         let plain = async || rt.connect(place(NodeId(0)).address).await.unwrap();
         let secure = async || dial_tls(&rt, &connector, plain().await).await.unwrap();
@@ -156,25 +157,25 @@ fn without_a_certificate_only_a_request_is_answered() {
         assert_eq!(reply, Err(Refusal::TlsRequired));
         let long = request(&secure().await, &[0; 2000]).await;
         assert!(!matches!(long, Ok(Ok(_))));
-        let question = Question::new([3; 16], me(1, 0).secret);
-        let answer = ask(&secure().await, &question, None).await.unwrap();
-        assert_eq!(answer, Err(Refusal::Certificate));
+        let query = Question::new([3; 16], me(1, 0).secret);
+        let response = ask(&secure().await, &query, None).await.unwrap();
+        assert_eq!(response, Err(Refusal::Certificate));
     });
 }
 
 #[test]
 fn a_node_cannot_answer_as_another_member() {
     let world = World::new(1, 2);
-    let ours = Certificates::new(&world);
+    let issuer = Certificates::new(&world);
     let first = start(
         &world,
         0,
-        Some(&ours.tls(&world, member(2), Stage::Require)),
+        Some(&issuer.tls(&world, member(2), Stage::Require)),
     );
     first.peers.introduce(about(&[0, 1]));
-    let asker = ours.tls(&world, member(1), Stage::Require);
+    let requester = issuer.tls(&world, member(1), Stage::Require);
     assert_eq!(
-        question(&world, Some(asker)),
+        question(&world, Some(requester)),
         Some(Err(Refusal::Certificate))
     );
 }
@@ -182,24 +183,24 @@ fn a_node_cannot_answer_as_another_member() {
 #[test]
 fn a_removed_node_is_cut_off_and_can_still_learn_why() {
     let world = World::new(1, 2);
-    let ours = Certificates::new(&world);
-    let tls = [0, 1].map(|node| ours.tls(&world, member(node), Stage::Require));
+    let issuer = Certificates::new(&world);
+    let tls = [0, 1].map(|node| issuer.tls(&world, member(node), Stage::Require));
     let cores = [
         start(&world, 0, Some(&tls[0])),
         start(&world, 1, Some(&tls[1])),
     ];
-    let directories = Directories::default();
-    cores[0].peers.share(&directories);
-    directories.introduce(about(&[0, 1]));
+    let registry = Directories::default();
+    cores[0].peers.share(&registry);
+    registry.introduce(about(&[0, 1]));
     assert_eq!(talk(&world, cores.each_ref()), [true; 2]);
-    directories.introduce(about(&[0]));
-    world.until(SECOND, || !directories.is_heard(NodeId(1)));
+    registry.introduce(about(&[0]));
+    world.until(SECOND, || !registry.is_heard(NodeId(1)));
     assert_eq!(talk(&world, cores.each_ref()), [false; 2]);
-    let says = question(&world, Some(tls[1].clone())).unwrap().unwrap();
-    assert_eq!(says.founded.unwrap().members.len(), 1);
+    let response = question(&world, Some(tls[1].clone())).unwrap().unwrap();
+    assert_eq!(response.founded.unwrap().members.len(), 1);
 }
 
-/// Both nodes send all the time. Gives how many frames each has sent by the end.
+/// Sends from both nodes for `time`. Returns how many frames each has sent by the end.
 fn keep_sending(world: &World, cores: &[Core; 2], mut sent: u64, time: Duration) -> u64 {
     for _ in 0..time.as_millis() / 5 {
         assert_eq!(
@@ -216,7 +217,7 @@ fn keep_sending(world: &World, cores: &[Core; 2], mut sent: u64, time: Duration)
     sent
 }
 
-/// All frames have arrived in order, and neither node has ever lost the other one.
+/// Checks that all frames have arrived in order, and that neither node has lost the other.
 #[track_caller]
 fn check_undisturbed(world: &World, cores: &[Core; 2], sent: u64) {
     world.sim.run_for(SECOND);
@@ -238,19 +239,19 @@ fn check_undisturbed(world: &World, cores: &[Core; 2], sent: u64) {
 fn tls_is_turned_on_without_a_lost_node_or_frame() {
     for seed in 0..5 {
         let world = World::new(seed, 2);
-        let ours = Certificates::new(&world);
-        let tls = [0, 1].map(|node| ours.tls(&world, member(node), Stage::Off));
+        let issuer = Certificates::new(&world);
+        let tls = [0, 1].map(|node| issuer.tls(&world, member(node), Stage::Off));
         let cores = [
             start(&world, 0, Some(&tls[0])),
             start(&world, 1, Some(&tls[1])),
         ];
         let mut sent = 0;
         for stage in [Stage::Accept, Stage::Dial, Stage::Require] {
-            for one in &tls {
-                one.advance(stage);
+            for node_tls in &tls {
+                node_tls.advance(stage);
                 sent = keep_sending(&world, &cores, sent, MS * 400);
                 assert_eq!(
-                    one.plain_links(),
+                    node_tls.plain_links(),
                     u32::from(stage < Stage::Dial),
                     "seed {seed}"
                 );
@@ -277,10 +278,10 @@ fn a_node_with_a_certificate_talks_to_one_without_until_it_requires_tls() {
 #[test]
 fn connections_outlive_their_certificates_and_new_ones_need_renewed_ones() {
     let world = World::new(1, 2);
-    let ours = Certificates::new(&world);
-    let issue = |node, lifetime| ours.issue(&world, member(node), lifetime);
+    let issuer = Certificates::new(&world);
+    let issue = |node, lifetime| issuer.issue(&world, member(node), lifetime);
     let tls =
-        [0, 1].map(|n| MutualTls::new(ours.0.anchor(), &issue(n, SECOND * 2), Stage::Require));
+        [0, 1].map(|n| MutualTls::new(issuer.0.anchor(), &issue(n, SECOND * 2), Stage::Require));
     let cores = [
         start(&world, 0, Some(&tls[0])),
         start(&world, 1, Some(&tls[1])),

@@ -1,4 +1,4 @@
-//! Simulated machines with a transport on each core, and what arrives there.
+//! Simulated machines with a transport on each core, which records what it receives.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use corelog_sim::{Host, Sim};
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-/// What a core has received since it started.
+/// The events that a core has received since it started.
 #[derive(Default)]
-pub(crate) struct Log {
+pub(crate) struct Log/*>EventLog*/ {
     pub(crate) frames: Vec<Frame>,
-    pub(crate) reaches: Vec<(Monotonic, NodeId, Reach)>,
-    /// The nodes that may have missed something.
+    pub(crate) reaches/*>reachabilities*/: Vec<(Monotonic, NodeId, Reach)>,
+    /// The nodes for which frames may have been lost.
     pub(crate) lost: Vec<NodeId>,
 }
 
@@ -42,34 +42,35 @@ impl Receiver for Recorder {
     }
 }
 
-/// One core of one life of a node.
-pub(crate) struct Core {
+/// One core of one process of a node.
+pub(crate) struct Core/*>TestCore*/ {
     pub(crate) peers: Peers,
     pub(crate) log: Shared<Log>,
     recorder: Recorder,
 }
 
 impl Core {
-    /// Lets other nodes in.
+    /// Starts to accept frames from other nodes.
     pub(crate) fn attach(&self) {
         self.peers.attach(self.recorder.clone());
     }
 
-    /// Takes what has arrived since the last call.
-    pub(crate) fn frames(&self) -> Vec<Frame> {
+    /// Takes the frames that have arrived since the last call.
+    pub(crate) fn frames/*>take_frames*/(&self) -> Vec<Frame> {
         self.log.with(|log| std::mem::take(&mut log.frames))
     }
 
-    pub(crate) fn last_reach(&self, node: i32) -> Option<Reach> {
-        let of = |log: &mut Log| {
+    pub(crate) fn last_reach/*>reachability*/(&self, node: i32) -> Option<Reach> {
+        let latest = |log: &mut Log| {
             let mut reaches = log.reaches.iter().rev();
             let last = reaches.find(|(_, other, _)| *other == NodeId(node));
             last.map(|(_, _, reach)| *reach)
         };
-        self.log.with(of)
+        self.log.with(latest)
     }
 }
 
+/// A simulation with one host per node.
 pub(crate) struct World {
     pub(crate) sim: Sim,
     pub(crate) hosts: Vec<Host>,
@@ -87,25 +88,25 @@ impl World {
         }
     }
 
-    /// Starts a core of a node that knows all others, and serves them.
-    pub(crate) fn start(&self, me: Me) -> Core {
-        let core = self.open(me);
+    /// Starts a core that has the locations of all other nodes, and accepts their frames.
+    pub(crate) fn start(&self, local: Me) -> Core {
+        let core = self.open(local);
         core.attach();
         core
     }
 
-    /// The same, but for the others, who have to wait.
-    pub(crate) fn open(&self, me: Me) -> Core {
-        let rt = self.hosts[index(me.node)].runtime(me.core);
+    /// Like [`World::start`], but refuses frames until [`Core::attach`].
+    pub(crate) fn open(&self, local: Me) -> Core {
+        let rt = self.hosts[index(local.node)].runtime(local.core);
         let log = Shared::new(Log::default());
         let recorder = Recorder {
             rt: rt.clone(),
             log: log.clone(),
         };
-        let mut listen = address(me.node);
-        listen.set_port(listen.port() + me.core.0);
-        let node = me.node;
-        let opening = Peers::open(rt, me, listen, self.options);
+        let mut listen = address(local.node);
+        listen.set_port(listen.port() + local.core.0);
+        let node = local.node;
+        let opening = Peers::open(rt, local, listen, self.options);
         let peers = self
             .sim
             .block_on(&self.hosts[index(node)], opening)
@@ -122,10 +123,10 @@ impl World {
         }
     }
 
-    /// Lets time pass until something is true; tells how long that took.
-    pub(crate) fn until(&self, limit: Duration, mut is_true: impl FnMut() -> bool) -> Duration {
+    /// Runs the simulation until the condition holds, and returns how long that took.
+    pub(crate) fn until/*>run_until*/(&self, limit: Duration, mut condition: impl FnMut() -> bool) -> Duration {
         let began = self.sim.now();
-        while !is_true() {
+        while !condition() {
             let took = self.sim.now().since(began);
             assert!(took < limit, "not within {limit:?}");
             self.sim.run_for(Duration::from_micros(50));
@@ -138,8 +139,8 @@ pub(crate) fn index(node: NodeId) -> usize {
     usize::try_from(node.0).unwrap()
 }
 
-/// Nodes count from 0 and have two cores.
-pub(crate) fn me(node: i32, core: u16) -> Me {
+/// Returns the identity of a core. Nodes count from 0, and have two cores.
+pub(crate) fn me/*>local_node*/(node: i32, core: u16) -> Me {
     Me {
         cluster: [1; 16],
         node: NodeId(node),
@@ -156,7 +157,7 @@ fn address(node: NodeId) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, node.0 as u8 + 1], 9300))
 }
 
-pub(crate) fn place(node: NodeId) -> Place {
+pub(crate) fn place/*>location_of*/(node: NodeId) -> Place {
     Place {
         address: address(node),
         cores: 2,
@@ -164,7 +165,7 @@ pub(crate) fn place(node: NodeId) -> Place {
     }
 }
 
-/// A frame that can be recognised: its number, and bytes that follow from it.
+/// Builds a recognizable frame: its number, then bytes derived from that number.
 pub(crate) fn payload(number: u64, bytes: usize) -> Vec<Bytes> {
     let mut rest = vec![0; bytes];
     let mut random = Random::new(number);
@@ -175,8 +176,8 @@ pub(crate) fn payload(number: u64, bytes: usize) -> Vec<Bytes> {
     vec![head, first, rest]
 }
 
-/// The number of a frame that is whole.
-pub(crate) fn number(frame: &Frame) -> u64 {
+/// Checks that a frame is intact, and returns its number.
+pub(crate) fn number/*>frame_number*/(frame: &Frame) -> u64 {
     let (head, rest) = frame.bytes.split_first_chunk().expect("a number");
     let number = u64::from_le_bytes(*head);
     assert!(
@@ -186,8 +187,8 @@ pub(crate) fn number(frame: &Frame) -> u64 {
     number
 }
 
-pub(crate) fn send(from: &Core, to: (i32, u16), lane: Lane, number: u64, bytes: usize) -> Sent {
+pub(crate) fn send(from: &Core, to: (i32, u16), class: Lane, number: u64, bytes: usize) -> Sent {
     let node = NodeId(to.0);
     let core = CoreId(to.1);
-    from.peers.send(node, core, lane, payload(number, bytes))
+    from.peers.send(node, core, class, payload(number, bytes))
 }
