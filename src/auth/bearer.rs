@@ -1,11 +1,13 @@
-//! The client's message of OAUTHBEARER (RFC 7628): a header as in SCRAM, then pairs that each end with the byte 1.
+//! The client's message of SASL/OAUTHBEARER (RFC 7628): a GS2 header as in SCRAM, then `key=value`
+//! pairs that each end with the byte 0x01.
 
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
 use crate::error::Error;
 use crate::scram::Header;
 
-pub(crate) fn message(token: &SecretString, extensions: &[(String, String)]) -> SecretSlice<u8> {
+/// Encodes the client's OAUTHBEARER message from a bearer token and SASL extensions.
+pub(crate) fn message/*>encode_message*/(token: &SecretString, extensions: &[(String, String)]) -> SecretSlice<u8> {
     let pairs = extensions
         .iter()
         .map(|(key, value)| format!("{key}={value}\x01"));
@@ -20,8 +22,9 @@ pub(crate) fn message(token: &SecretString, extensions: &[(String, String)]) -> 
     parts.concat().into_bytes().into()
 }
 
-/// The authorization id and the token. Extensions are skipped: nothing vouches for them.
-pub(crate) fn parse(message: &str) -> Result<(Option<String>, SecretString), Error> {
+/// Parses a client's OAUTHBEARER message into its authorization id and its token. Extensions are
+/// ignored, because they are not signed.
+pub(crate) fn parse/*>parse_message*/(message: &str) -> Result<(Option<String>, SecretString), Error> {
     let malformed = || Error::malformed("the OAUTHBEARER message has no bearer token");
     let (header, rest) = Header::split(message)?;
     let pairs = rest

@@ -1,4 +1,4 @@
-//! A client's side of a login.
+//! The client's side of a SASL login.
 
 use corelog_base::fill_with_entropy;
 use secrecy::{SecretSlice, SecretString};
@@ -9,9 +9,12 @@ use crate::mechanism::Mechanism;
 use crate::scram::{self, Introduced, NONCE_BYTES, Proven};
 use crate::{bearer, plain};
 
-/// What a client logs in with.
+/// The most characters of a server's refusal that an error message quotes.
+const REFUSAL_CHARACTERS_MAX: usize = 200;
+
+/// The credentials with which a client logs in. The variant selects the SASL mechanism.
 #[derive(Clone, Debug)]
-pub enum Credentials {
+pub enum Credentials/*>ClientCredentials*/ {
     Plain {
         user: String,
         password: SecretString,
@@ -21,29 +24,38 @@ pub enum Credentials {
         user: String,
         password: SecretString,
     },
+    /// A token for SASL/OAUTHBEARER.
     Bearer {
         token: SecretString,
-        /// Pairs beside the token (KIP-342).
+        /// The SASL extensions that are sent with the token, as keys and values (KIP-342).
         extensions: Vec<(String, String)>,
     },
 }
 
-/// One login. The caller sends each token, and gives the server's answer to [`ClientLogin::step`].
+/// The client's state machine for one SASL login. The caller sends each message, and passes the
+/// server's response to [`ClientLogin::step`].
 pub struct ClientLogin(State);
 
+/// The client's next action in a SASL login.
 #[must_use]
 #[derive(Debug)]
 pub enum ClientStep {
+    /// Send this message to the server, and wait for its response.
     Send(SecretSlice<u8>),
+    /// The login has succeeded.
     Done,
 }
 
-enum State {
-    /// The only message has been sent. An empty answer accepts it.
-    Sent,
-    Introduced(Introduced),
-    Proven(Proven),
-    Over,
+/// The progress of a client's SASL login.
+enum State/*>ClientLoginState*/ {
+    /// The only message of PLAIN or OAUTHBEARER was sent. An empty response means success.
+    Sent/*>AwaitingOutcome*/,
+    /// SCRAM's client-first message was sent.
+    Introduced/*>AwaitingChallenge*/(Introduced),
+    /// SCRAM's client-final message was sent.
+    Proven/*>AwaitingSignature*/(Proven),
+    /// The login has succeeded or failed.
+    Over/*>Finished*/,
 }
 
 impl Credentials {
@@ -57,14 +69,15 @@ impl Credentials {
 }
 
 impl ClientLogin {
-    /// The login, and its first token.
+    /// Starts a login with a random nonce. Returns the state machine and the first message to send.
     pub fn start(credentials: &Credentials) -> (Self, SecretSlice<u8>) {
         let mut nonce = [0; NONCE_BYTES];
         fill_with_entropy(&mut nonce);
         Self::start_with_nonce(credentials, nonce)
     }
 
-    /// For a simulation, which repeats its random bytes.
+    /// Like [`ClientLogin::start`], but with the caller's nonce, so that a simulation is
+    /// deterministic.
     pub fn start_with_nonce(
         credentials: &Credentials,
         nonce: [u8; NONCE_BYTES],
@@ -81,35 +94,37 @@ impl ClientLogin {
                 user,
                 password,
             } => {
-                let (state, first) =
+                let (state, client_first) =
                     Introduced::new(*hash, user, password.clone(), scram::nonce(nonce));
-                (Self(State::Introduced(state)), first.into_bytes().into())
+                (Self(State::Introduced(state)), client_first.into_bytes().into())
             }
         }
     }
 
-    /// Takes the server's answer to the last token. SCRAM's first step computes for some milliseconds.
+    /// Processes the server's response to the last message, and returns the next action. SCRAM's
+    /// first step takes some milliseconds of CPU time.
     ///
     /// # Errors
-    /// The server has refused, or has not proved that it knows the user. The login is over then.
-    pub fn step(&mut self, from_server: &[u8]) -> Result<ClientStep, Error> {
-        let answer = String::from_utf8_lossy(from_server);
+    /// If the server refused the login, sent a malformed message, or failed to prove that it has
+    /// the user's credential. The login can't continue after an error.
+    pub fn step(&mut self, response_bytes: &[u8]) -> Result<ClientStep, Error> {
+        let response = String::from_utf8_lossy(response_bytes);
         match std::mem::replace(&mut self.0, State::Over) {
-            State::Sent if answer.is_empty() => Ok(ClientStep::Done),
+            State::Sent if response.is_empty() => Ok(ClientStep::Done),
             State::Sent => {
-                let shown = answer.chars().filter(|c| !c.is_control()).take(200);
-                let shown: String = shown.collect();
+                let reason = response.chars().filter(|c| !c.is_control()).take(REFUSAL_CHARACTERS_MAX);
+                let reason: String = reason.collect();
                 Err(Error::refused(format!(
-                    "the server refused the credentials: {shown}"
+                    "the server refused the credentials: {reason}"
                 )))
             }
-            State::Introduced(introduced) => {
-                let (proven, last) = introduced.prove(&answer)?;
-                self.0 = State::Proven(proven);
-                Ok(ClientStep::Send(last.into_bytes().into()))
+            State::Introduced(state) => {
+                let (next_state, client_final) = state.prove(&response)?;
+                self.0 = State::Proven(next_state);
+                Ok(ClientStep::Send(client_final.into_bytes().into()))
             }
-            State::Proven(proven) => proven.verify(&answer).map(|()| ClientStep::Done),
-            State::Over => Err(Error::malformed("the login is over")),
+            State::Proven(next_state) => next_state.verify(&response).map(|()| ClientStep::Done),
+            State::Over => Err(Error::malformed("the login has already ended")),
         }
     }
 }

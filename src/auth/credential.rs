@@ -1,4 +1,5 @@
-//! What a server stores of a password: a salt, the iterations and two derived keys (RFC 5802, section 3).
+//! SCRAM credentials, which a server stores in place of passwords: a salt, an iteration count and
+//! two derived keys (RFC 5802, section 3).
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -7,48 +8,54 @@ use aws_lc_rs::{constant_time, digest, hmac, pbkdf2};
 use corelog_base::fill_with_entropy;
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
-/// Kafka's bounds, both inclusive.
+/// The lowest PBKDF2 iteration count of a SCRAM credential (inclusive), as in Kafka.
 pub const ITERATIONS_MIN: u32 = 4096;
+/// The highest PBKDF2 iteration count of a SCRAM credential (inclusive), as in Kafka.
 pub const ITERATIONS_MAX: u32 = 16_384;
-/// Of the salts that are made here.
+/// The length of the salts that [`random_salt`] generates.
 pub const SALT_BYTES: usize = 24;
 
-/// Of 62 possible characters each: 190 bits.
+/// The length of a generated password. With 62 choices per character, it has 190 bits of entropy.
 const PASSWORD_CHARACTERS: usize = 32;
 
 /// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Hash {
+pub enum Hash/*>ScramHash*/ {
     Sha256,
     Sha512,
 }
 
-/// One user's password for one [`enum@Hash`].
+/// The SCRAM credential that a server stores for one user and one hash function.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Credential {
+pub struct Credential/*>StoredCredential*/ {
+    /// The PBKDF2 iteration count.
     pub iterations: u32,
     pub salt: Vec<u8>,
+    /// The hash of the client key, with which the server verifies a client's proof.
     pub stored_key: Vec<u8>,
+    /// The key with which the server signs its final message.
     pub server_key: Vec<u8>,
 }
 
 impl Hash {
     pub const ALL: [Hash; 2] = [Hash::Sha256, Hash::Sha512];
 
-    /// The mechanism's number in Kafka's APIs.
-    pub fn number(self) -> i8 {
+    /// Returns the number of this SCRAM mechanism in Kafka's admin APIs.
+    pub fn number/*>mechanism_code*/(self) -> i8 {
         match self {
             Hash::Sha256 => 1,
             Hash::Sha512 => 2,
         }
     }
 
-    pub fn from_number(number: i8) -> Option<Self> {
-        Self::ALL.into_iter().find(|hash| hash.number() == number)
+    /// Returns the hash function for a SCRAM mechanism number of Kafka's admin APIs, if the number
+    /// is valid.
+    pub fn from_number/*>from_mechanism_code*/(code: i8) -> Option<Self> {
+        Self::ALL.into_iter().find(|hash| hash.number() == code)
     }
 
-    /// The length of a digest, and of each key.
-    pub fn bytes(self) -> usize {
+    /// Returns the length of a digest, which is also the length of each key.
+    pub fn bytes/*>digest_bytes*/(self) -> usize {
         self.algorithms().0.output_len()
     }
 
@@ -60,10 +67,12 @@ impl Hash {
         hmac::sign(&hmac::Key::new(self.algorithms().1, key), data)
     }
 
+    /// Derives SCRAM's `ClientKey` from a salted password.
     pub(crate) fn client_key(self, salted_password: &[u8]) -> hmac::Tag {
         self.hmac(salted_password, b"Client Key")
     }
 
+    /// Returns the digest, HMAC and PBKDF2 algorithms that use this hash function.
     fn algorithms(
         self,
     ) -> (
@@ -87,12 +96,14 @@ impl Hash {
 }
 
 impl Credential {
-    /// Takes milliseconds, so a core must not call it.
+    /// Derives a credential from a password with PBKDF2. This takes milliseconds, so it must not
+    /// run on a core.
     pub fn derive(hash: Hash, password: &SecretString, salt: &[u8], iterations: u32) -> Self {
         let salted = salted_password(hash, password, salt, iterations);
         Self::from_salted_password(hash, salted.expose_secret(), salt, iterations)
     }
 
+    /// Derives a credential from the output of [`salted_password`].
     pub fn from_salted_password(hash: Hash, salted: &[u8], salt: &[u8], iterations: u32) -> Self {
         Self {
             iterations,
@@ -105,8 +116,9 @@ impl Credential {
         }
     }
 
-    /// Takes as long as [`Credential::derive`].
-    pub(crate) fn is_of(&self, hash: Hash, password: &SecretString) -> bool {
+    /// Returns whether this credential was derived from `password`. Takes as long as
+    /// [`Credential::derive`].
+    pub(crate) fn is_of/*>matches_password*/(&self, hash: Hash, password: &SecretString) -> bool {
         let derived = Self::derive(hash, password, &self.salt, self.iterations);
         is_same(&derived.stored_key, &self.stored_key)
     }
@@ -114,14 +126,15 @@ impl Credential {
 
 impl fmt::Debug for Credential {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = formatter.debug_struct("Credential");
-        shown
+        let mut fields = formatter.debug_struct("Credential");
+        fields
             .field("iterations", &self.iterations)
             .finish_non_exhaustive()
     }
 }
 
-/// PBKDF2 of the password's UTF-8. As in Kafka, the password is not normalized first. Zero iterations count as one.
+/// Computes SCRAM's `SaltedPassword`: PBKDF2 of the password's UTF-8 bytes. As in Kafka, the
+/// password is not normalized first. Zero iterations count as one.
 pub fn salted_password(
     hash: Hash,
     password: &SecretString,
@@ -141,16 +154,17 @@ pub fn random_salt() -> Vec<u8> {
     salt
 }
 
-/// Only letters and digits, so that no shell or configuration file needs quotes for it.
+/// Generates a password of letters and digits, which needs no quotes in a shell or a configuration
+/// file.
 pub fn random_password() -> SecretString {
-    let random = std::iter::repeat_with(random_salt).flatten();
-    let characters = random.filter(u8::is_ascii_alphanumeric).map(char::from);
+    let random_bytes = std::iter::repeat_with(random_salt).flatten();
+    let characters = random_bytes.filter(u8::is_ascii_alphanumeric).map(char::from);
     let mut password = String::with_capacity(PASSWORD_CHARACTERS);
     password.extend(characters.take(PASSWORD_CHARACTERS));
     password.into()
 }
 
-/// In a time that depends only on the lengths.
-pub(crate) fn is_same(one: &[u8], other: &[u8]) -> bool {
-    constant_time::verify_slices_are_equal(one, other).is_ok()
+/// Compares two secrets in a time that depends only on their lengths.
+pub(crate) fn is_same/*>constant_time_eq*/(left: &[u8], right: &[u8]) -> bool {
+    constant_time::verify_slices_are_equal(left, right).is_ok()
 }

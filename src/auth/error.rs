@@ -1,43 +1,48 @@
-//! Why a login or a fetch failed.
+//! The error type of this crate.
 
 use std::fmt;
 
-/// It never holds a password, a key or a token, and doesn't say whether a user exists. So a server may send its text.
+/// The failure of a login, or of fetching a key set or a token.
+///
+/// The message never contains a password, a key or a token, and doesn't reveal whether a user
+/// exists. So a server may send it to the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
     pub kind: ErrorKind,
-    text: String,
+    text/*>message*/: String,
 }
 
+/// The category of an authentication [`Error`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ErrorKind {
     /// A message does not have the form that its mechanism prescribes.
     Malformed,
     /// The credentials are wrong.
     Refused,
-    /// Nothing is known about the credentials: another try may succeed.
+    /// The credentials could not be checked or fetched. A retry may succeed.
     Unavailable,
 }
 
 impl Error {
-    pub fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        let text = text.into();
-        Self { kind, text }
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { kind, text: message }
     }
 
-    pub(crate) fn malformed(text: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Malformed, text)
+    pub(crate) fn malformed(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Malformed, message)
     }
 
-    pub(crate) fn refused(text: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Refused, text)
+    pub(crate) fn refused(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Refused, message)
     }
 
-    pub(crate) fn unavailable(text: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Unavailable, text)
+    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Unavailable, message)
     }
 
-    /// The same for an unknown user and a wrong password.
+    /// Returns the refusal for both an unknown user and a wrong password, which a client must not
+    /// be able to distinguish.
     pub(crate) fn wrong_password() -> Self {
         Self::refused("invalid username or password")
     }

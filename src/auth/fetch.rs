@@ -1,6 +1,6 @@
-//! One small document from a file or a web server: a key set, or a token.
+//! Fetches a small document, such as a key set or a token, from a file or an HTTP server.
 //!
-//! Redirects are not followed and no proxy is used, so only the address of the setting is ever asked.
+//! Redirects are not followed and no proxy is used, so requests go only to the configured address.
 
 use std::fmt;
 use std::io::Read;
@@ -25,28 +25,33 @@ use tokio_rustls::rustls::ClientConfig;
 
 use crate::error::Error;
 
+/// The size limit of a fetched file or response body.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 1 << 20;
-/// For all of a fetch, from the lookup of the name to the last byte.
-const FETCH_WAIT: Duration = Duration::from_secs(10);
-/// Firewalls refuse a request without one.
-const AGENT: &str = concat!("corelog/", env!("CARGO_PKG_VERSION"));
-/// Kubernetes serves a key set only under the type of RFC 7517.
-const DOCUMENT_TYPES: &str = "application/json, application/jwk-set+json, */*;q=0.2";
+/// The time limit of a fetch, from the DNS lookup to the last byte.
+const FETCH_WAIT/*>FETCH_TIMEOUT*/: Duration = Duration::from_secs(10);
+/// The `User-Agent` header of each request. Some firewalls refuse a request without one.
+const AGENT/*>USER_AGENT_VALUE*/: &str = concat!("corelog/", env!("CARGO_PKG_VERSION"));
+/// The `Accept` header of a GET request. Kubernetes serves a key set only under the media type of
+/// RFC 7517.
+const DOCUMENT_TYPES/*>ACCEPTED_MEDIA_TYPES*/: &str = "application/json, application/jwk-set+json, */*;q=0.2";
 
-/// `https://…`, `http://…`, `file:PATH`, or an absolute path.
+/// The URL of a key set or a token: `https://…`, `http://…`, `file:PATH`, or an absolute path.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Url(pub(crate) Place);
+pub struct Url/*>DocumentUrl*/(pub(crate) Place);
 
+/// The file or HTTP resource that a [`Url`] points to.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Place {
+pub(crate) enum Place/*>UrlTarget*/ {
     File(PathBuf),
-    Web(Web),
+    Web/*>Http*/(Web),
 }
 
+/// A parsed `http` or `https` URL.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Web {
+pub(crate) struct Web/*>HttpEndpoint*/ {
     uri: Uri,
     has_tls: bool,
+    /// The host name or IP address, in lower case and without the brackets of IPv6.
     host: String,
     port: u16,
 }
@@ -55,32 +60,32 @@ impl FromStr for Url {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || "is not a URL such as https://HOST/PATH or file:/PATH".to_owned();
+        let invalid_url = || "is not a URL such as https://HOST/PATH or file:/PATH".to_owned();
         let text = text.trim();
         let path = text.strip_prefix("file://").or(text.strip_prefix("file:"));
         if let Some(path) = path.or(text.starts_with('/').then_some(text)) {
             let path = Some(path)
                 .filter(|path| !path.is_empty())
-                .ok_or_else(wrong)?;
+                .ok_or_else(invalid_url)?;
             return Ok(Self(Place::File(path.into())));
         }
-        let uri: Uri = text.parse().map_err(|_| wrong())?;
+        let uri: Uri = text.parse().map_err(|_| invalid_url())?;
         let (has_tls, default_port) = match uri.scheme_str() {
             Some("https") => (true, 443),
             Some("http") => (false, 80),
-            _ => return Err(wrong()),
+            _ => return Err(invalid_url()),
         };
-        let authority = uri.authority().ok_or_else(wrong)?;
+        let authority = uri.authority().ok_or_else(invalid_url)?;
         if authority.as_str().contains('@') {
             return Err("must not have a user or a password before its host".into());
         }
         let port = match authority.as_str().strip_prefix(authority.host()) {
             Some("") => default_port,
-            _ => authority.port_u16().ok_or_else(wrong)?,
+            _ => authority.port_u16().ok_or_else(invalid_url)?,
         };
         let host = authority.host().trim_matches(['[', ']']).to_lowercase();
         if host.is_empty() {
-            return Err(wrong());
+            return Err(invalid_url());
         }
         Ok(Self(Place::Web(Web {
             uri,
@@ -101,8 +106,9 @@ impl fmt::Display for Url {
 }
 
 impl Url {
-    /// Whether nobody on the network can read or change what is fetched.
-    pub fn is_private(&self) -> bool {
+    /// Returns whether the document is safe from being read or changed on the network: it comes
+    /// from a file, over HTTPS, or from loopback.
+    pub fn is_private/*>is_secure*/(&self) -> bool {
         match &self.0 {
             Place::File(_) => true,
             Place::Web(Web { has_tls, host, .. }) => {
@@ -113,45 +119,50 @@ impl Url {
         }
     }
 
-    pub fn file(&self) -> Option<&Path> {
+    /// Returns the path if this URL names a local file.
+    pub fn file/*>file_path*/(&self) -> Option<&Path> {
         match &self.0 {
             Place::File(path) => Some(path),
             Place::Web(_) => None,
         }
     }
 
-    /// The document, of 1 MiB at most. Without `tls`, the host's certificate authorities are trusted.
+    /// Fetches the document, which may have up to 1 MiB. If `tls` is `None`, HTTPS trusts the
+    /// host's certificate authorities.
     ///
     /// # Errors
-    /// `Unavailable`, also for any status but 200.
-    pub async fn get(&self, tls: Option<Arc<ClientConfig>>) -> Result<Bytes, Error> {
+    /// `Unavailable` for every failure, including an HTTP status other than 200.
+    pub async fn get/*>fetch*/(&self, tls: Option<Arc<ClientConfig>>) -> Result<Bytes, Error> {
         let request = Request::builder().header(ACCEPT, DOCUMENT_TYPES);
-        let read = async {
+        let document = async {
             match &self.0 {
                 Place::File(path) => read(path.clone()).await,
                 Place::Web(web) => match web.send(request, Bytes::new(), tls).await? {
                     (StatusCode::OK, body) => Ok(body),
-                    (status, _) => Err(format!("the server answered {status}")),
+                    (status, _) => Err(format!("the server responded with {status}")),
                 },
             }
         };
-        self.in_time(read).await
+        self.in_time(document).await
     }
 
-    pub(crate) async fn in_time<T>(
+    /// Runs `fetch` for at most [`FETCH_WAIT`], and turns its failure into an `Unavailable` error
+    /// that names this URL.
+    pub(crate) async fn in_time/*>with_timeout*/<T>(
         &self,
-        work: impl Future<Output = Result<T, String>>,
+        fetch: impl Future<Output = Result<T, String>>,
     ) -> Result<T, Error> {
-        let late = |_| Err(format!("no answer within {} s", FETCH_WAIT.as_secs()));
-        let done = tokio::time::timeout(FETCH_WAIT, work)
+        let timed_out = |_| Err(format!("no response within {} s", FETCH_WAIT.as_secs()));
+        let result = tokio::time::timeout(FETCH_WAIT, fetch)
             .await
-            .unwrap_or_else(late);
-        done.map_err(|why| Error::unavailable(format!("cannot read {self}: {why}")))
+            .unwrap_or_else(timed_out);
+        result.map_err(|reason| Error::unavailable(format!("cannot read {self}: {reason}")))
     }
 }
 
 impl Web {
-    pub(crate) async fn send(
+    /// Sends one HTTP request on a new connection, and returns the status and body of the response.
+    pub(crate) async fn send/*>send_request*/(
         &self,
         request: Builder,
         body: Bytes,
@@ -185,40 +196,45 @@ impl Web {
     }
 }
 
-/// So that hyper's client is compiled once.
+/// A connection with or without TLS. It is used as a trait object, so that hyper's client is
+/// compiled only once.
 trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
-async fn exchange(
+/// Sends an HTTP/1.1 request on `stream`, and reads a response of up to [`DOCUMENT_BYTES_MAX`].
+async fn exchange/*>http_round_trip*/(
     stream: Box<dyn Transport>,
     request: Request<Full<Bytes>>,
 ) -> Result<(StatusCode, Bytes), String> {
-    let greeted = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-    let (mut sender, connection) = greeted.await.map_err(words)?;
-    let mut answer = pin!(async move {
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(words)?;
+    let mut round_trip = pin!(async move {
         let response = sender.send_request(request).await.map_err(words)?;
         let status = response.status();
         let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX);
         Ok((status, body.collect().await.map_err(words)?.to_bytes()))
     });
-    // The connection may end before its last bytes are taken. Its error reaches the answer too.
+    // The connection may end before the last bytes of the body are consumed. Its result can be
+    // ignored, because its error also fails `round_trip`.
     tokio::select! {
-        done = &mut answer => return done,
+        result = &mut round_trip => return result,
         _ = connection => {}
     }
-    answer.await
+    round_trip.await
 }
 
-async fn read(path: PathBuf) -> Result<Bytes, String> {
-    let read = tokio::task::spawn_blocking(move || {
+/// Reads a file of up to [`DOCUMENT_BYTES_MAX`] on a blocking thread.
+async fn read/*>read_file*/(path: PathBuf) -> Result<Bytes, String> {
+    let task = tokio::task::spawn_blocking(move || {
         let mut bytes = Vec::new();
         let file = std::fs::File::open(path)?;
+        // The extra byte reveals a file that exceeds the limit.
         file.take(DOCUMENT_BYTES_MAX as u64 + 1)
             .read_to_end(&mut bytes)?;
         std::io::Result::Ok(bytes)
     });
-    let bytes = read.await.map_err(words)?.map_err(words)?;
+    let bytes = task.await.map_err(words)?.map_err(words)?;
     if bytes.len() <= DOCUMENT_BYTES_MAX {
         Ok(bytes.into())
     } else {
@@ -226,6 +242,6 @@ async fn read(path: PathBuf) -> Result<Bytes, String> {
     }
 }
 
-fn words(error: impl fmt::Display) -> String {
+fn words/*>error_message*/(error: impl fmt::Display) -> String {
     error.to_string()
 }

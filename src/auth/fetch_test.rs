@@ -1,4 +1,4 @@
-//! Fetches from servers that the tests start.
+//! Tests of fetching documents and tokens from local mock servers.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use tokio_rustls::TlsAcceptor;
 use crate::fetch::DOCUMENT_BYTES_MAX;
 use crate::*;
 
-/// Reads a request up to its `end`, answers, and returns the request.
-async fn answer(
+/// Reads a request until it ends with `end`, sends a response, and returns the request.
+async fn answer/*>serve_request*/(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     end: &str,
     status: &str,
@@ -27,14 +27,15 @@ async fn answer(
         "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
-    // A client that refuses the answer may close within it.
+    // A client that refuses the response may close the connection before all of it is written.
     if stream.write_all(response.as_bytes()).await.is_ok() {
         stream.shutdown().await.ok();
     }
     request
 }
 
-async fn server(end: &'static str, status: &'static str, body: &str) -> (Url, JoinHandle<String>) {
+/// Starts an HTTP server for one request. Returns its URL and a task that yields the request.
+async fn server/*>spawn_server*/(end: &'static str, status: &'static str, body: &str) -> (Url, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/path?q", listener.local_addr().unwrap());
     let body = body.to_owned();
@@ -43,7 +44,7 @@ async fn server(end: &'static str, status: &'static str, body: &str) -> (Url, Jo
     (url.parse().unwrap(), tokio::spawn(served))
 }
 
-fn endpoint(url: Url) -> TokenEndpoint {
+fn endpoint/*>token_endpoint*/(url: Url) -> TokenEndpoint {
     TokenEndpoint {
         url,
         client_id: "id".into(),
@@ -55,7 +56,7 @@ fn endpoint(url: Url) -> TokenEndpoint {
 }
 
 #[test]
-fn urls_say_whether_the_network_can_change_the_document() {
+fn urls_say_whether_the_network_can_change_the_document/*>a_url_is_secure_if_the_network_cannot_change_the_document*/() {
     let check = |text: &str, expected: Option<bool>| {
         assert_eq!(
             text.parse::<Url>().ok().map(|url| url.is_private()),
@@ -63,7 +64,7 @@ fn urls_say_whether_the_network_can_change_the_document() {
             "{text}"
         );
     };
-    for private in [
+    for secure in [
         "https://a.test/k",
         "http://localhost:1",
         "http://[::1]:1/",
@@ -71,11 +72,11 @@ fn urls_say_whether_the_network_can_change_the_document() {
         "file:k",
         "/k",
     ] {
-        check(private, Some(true));
+        check(secure, Some(true));
     }
     check("http://a.test/k", Some(false));
     check("http://localhost.a.test/k", Some(false));
-    for wrong in [
+    for invalid in [
         "",
         "k",
         "file:",
@@ -84,7 +85,7 @@ fn urls_say_whether_the_network_can_change_the_document() {
         "https://a.test:x/",
         "http://:1/",
     ] {
-        check(wrong, None);
+        check(invalid, None);
     }
 }
 
@@ -125,9 +126,9 @@ async fn a_document_is_bounded_and_no_redirect_is_followed() {
 
 #[tokio::test]
 async fn https_needs_a_certificate_of_a_trusted_authority() {
-    let ours = TestAuthority::new("ours");
-    let other = TestAuthority::new("other");
-    let identity = ours.issue("issuer", &["127.0.0.1"]).identity();
+    let trusted = TestAuthority::new("ours");
+    let untrusted = TestAuthority::new("other");
+    let identity = trusted.issue("issuer", &["127.0.0.1"]).identity();
     let config = Acceptor::new(&ServerOptions::new(identity))
         .unwrap()
         .config()
@@ -150,8 +151,8 @@ async fn https_needs_a_certificate_of_a_trusted_authority() {
         };
         Some(Connector::new(&options).unwrap().config())
     };
-    assert!(url.get(trusting(&other)).await.is_err());
-    assert_eq!(url.get(trusting(&ours)).await.unwrap(), "keys");
+    assert!(url.get(trusting(&untrusted)).await.is_err());
+    assert_eq!(url.get(trusting(&trusted)).await.unwrap(), "keys");
 }
 
 #[tokio::test]
@@ -188,7 +189,7 @@ async fn the_request_for_a_key_set_names_its_type_and_its_sender() {
     let (url, request) = server("\r\n\r\n", "200 OK", "{}").await;
     url.get(None).await.unwrap();
     let request = request.await.unwrap();
-    for words in ["application/jwk-set+json", "*/*", "user-agent: corelog/"] {
-        assert!(request.contains(words), "{request}");
+    for fragment in ["application/jwk-set+json", "*/*", "user-agent: corelog/"] {
+        assert!(request.contains(fragment), "{request}");
     }
 }

@@ -1,4 +1,4 @@
-//! The value of HTTP's header `Authorization`: Basic (RFC 7617) or Bearer (RFC 6750).
+//! Parses HTTP's `Authorization` header: Basic (RFC 7617) or Bearer (RFC 6750).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,8 +8,9 @@ use crate::credential::Hash;
 use crate::error::Error;
 use crate::users::check_name;
 
+/// The credentials in an HTTP `Authorization` header.
 #[derive(Debug)]
-pub enum Authorization {
+pub enum Authorization/*>AuthorizationHeader*/ {
     Basic {
         user: String,
         password: SecretString,
@@ -18,8 +19,10 @@ pub enum Authorization {
 }
 
 impl Authorization {
+    /// Parses the value of an `Authorization` header.
+    ///
     /// # Errors
-    /// It has another scheme, or not the form of its own.
+    /// If the scheme is neither Basic nor Bearer, or the value is malformed.
     pub fn parse(header: &[u8]) -> Result<Self, Error> {
         let malformed = || Error::malformed("the Authorization header is neither Basic nor Bearer");
         let text = str::from_utf8(header).map_err(|_| malformed())?;
@@ -27,21 +30,22 @@ impl Authorization {
         if scheme.eq_ignore_ascii_case("Bearer") {
             return Ok(Self::Bearer(value.trim().into()));
         }
-        let pair = STANDARD
+        let credentials = STANDARD
             .decode(value.trim())
             .ok()
-            .and_then(|pair| String::from_utf8(pair).ok());
-        let pair = pair
+            .and_then(|credentials| String::from_utf8(credentials).ok());
+        let credentials = credentials
             .filter(|_| scheme.eq_ignore_ascii_case("Basic"))
             .ok_or_else(malformed)?;
-        let (user, password) = pair.split_once(':').ok_or_else(malformed)?;
+        let (user, password) = credentials.split_once(':').ok_or_else(malformed)?;
         check_name(user)?;
         let user = user.into();
         let password = password.into();
         Ok(Self::Basic { user, password })
     }
 
-    /// By which a header that has passed is known again, without being kept.
+    /// Returns the SHA-256 of a header value. A cache can recognize a verified header by it,
+    /// without storing the secret.
     pub fn digest(header: &[u8]) -> Vec<u8> {
         Hash::Sha256.digest(header).as_ref().to_vec()
     }
@@ -56,15 +60,15 @@ mod tests {
     #[test]
     fn the_examples_of_the_rfcs_are_read() {
         let check = |header: &str, expected: Option<&str>| {
-            let found = Authorization::parse(header.as_bytes())
+            let parsed = Authorization::parse(header.as_bytes())
                 .ok()
-                .map(|found| match found {
+                .map(|parsed| match parsed {
                     Authorization::Basic { user, password } => {
                         format!("{user}/{}", password.expose_secret())
                     }
                     Authorization::Bearer(token) => token.expose_secret().to_owned(),
                 });
-            assert_eq!(found.as_deref(), expected, "{header}");
+            assert_eq!(parsed.as_deref(), expected, "{header}");
         };
         check(
             "Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==",
@@ -72,7 +76,7 @@ mod tests {
         );
         check("basic dGVzdDoxMjPCow==", Some("test/123£"));
         check("Bearer mF_9.B5f-4.1JqM", Some("mF_9.B5f-4.1JqM"));
-        for wrong in [
+        for invalid in [
             "",
             "Basic",
             "Basic !",
@@ -80,7 +84,7 @@ mod tests {
             "Basic OmE=",
             "Digest YTpi",
         ] {
-            check(wrong, None);
+            check(invalid, None);
         }
     }
 }

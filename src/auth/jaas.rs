@@ -1,22 +1,24 @@
-//! The value of `sasl.jaas.config`: `CLASS required name="value" name=value;`.
+//! Parses the value of `sasl.jaas.config`: `CLASS required name="value" name=value;`.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
 use secrecy::{ExposeSecret, SecretString};
 
-const FORM: &str = "is not of the form CLASS required name=\"value\" …;";
-const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+/// The message for a JAAS line that can't be parsed. It follows the setting's name.
+const FORM/*>SYNTAX_ERROR*/: &str = "is not of the form CLASS required name=\"value\" …;";
+/// The JAAS control flags, one of which must follow the class name.
+const FLAGS/*>CONTROL_FLAGS*/: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
-/// One login module with its options. Any value may be a password.
+/// A parsed `sasl.jaas.config`: one login module with its options. Any value may be a password.
 #[derive(Clone, Debug)]
-pub struct Jaas {
-    /// The name of a Java class.
+pub struct Jaas/*>JaasConfig*/ {
+    /// The Java class name of the login module.
     pub module: String,
     options: Vec<(String, SecretString)>,
 }
 
-/// Kafka's own modules that have a counterpart here.
+/// The JAAS login modules of Kafka that corelog supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LoginModule {
     Plain,
@@ -24,15 +26,20 @@ pub enum LoginModule {
     OAuthBearer,
 }
 
-enum Token {
+/// A lexical token of a JAAS line.
+enum Token/*>JaasToken*/ {
+    /// A bare word or a quoted string.
     Text(SecretString),
     Equals,
-    End,
+    End/*>Semicolon*/,
 }
 
 impl Jaas {
+    /// Parses a JAAS line with exactly one login module.
+    ///
     /// # Errors
-    /// The end of a sentence that starts with the setting's name. It repeats nothing of the text.
+    /// If the syntax is invalid. The message is meant to follow the setting's name, and quotes
+    /// nothing of `text`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let tokens = tokens(text)?;
         let [Token::Text(module), Token::Text(flag), rest @ ..] = &tokens[..] else {
@@ -40,7 +47,7 @@ impl Jaas {
         };
         if !FLAGS
             .iter()
-            .any(|known| known.eq_ignore_ascii_case(flag.expose_secret()))
+            .any(|valid_flag| valid_flag.eq_ignore_ascii_case(flag.expose_secret()))
         {
             return Err(FORM.into());
         }
@@ -52,10 +59,10 @@ impl Jaas {
                     Token::Text(name),
                     Token::Equals,
                     Token::Text(value),
-                    more @ ..,
+                    tail @ ..,
                 ] => {
                     options.push((name.expose_secret().to_owned(), value.clone()));
-                    rest = more;
+                    rest = tail;
                 }
                 [Token::End] => break,
                 [] => return Err("must end with a semicolon".into()),
@@ -67,20 +74,22 @@ impl Jaas {
         Ok(Self { module, options })
     }
 
-    /// The last one counts, if several have this name.
+    /// Returns the value of the option `name`. If the option is repeated, the last value wins.
     pub fn get(&self, name: &str) -> Option<&SecretString> {
-        let found = self.options.iter().rfind(|(known, _)| known == name);
-        found.map(|(_, value)| value)
+        let option = self.options.iter().rfind(|(option_name, _)| option_name == name);
+        option.map(|(_, value)| value)
     }
 
+    /// Returns the names and values of all options, in their written order.
     pub fn options(&self) -> impl Iterator<Item = (&str, &SecretString)> {
         self.options
             .iter()
             .map(|(name, value)| (name.as_str(), value))
     }
 
-    /// None for any other class.
-    pub fn kind(&self) -> Option<LoginModule> {
+    /// Returns the login module that the class name refers to, or `None` if the class is not
+    /// supported.
+    pub fn kind/*>login_module*/(&self) -> Option<LoginModule> {
         match self
             .module
             .strip_prefix("org.apache.kafka.common.security.")?
@@ -93,7 +102,8 @@ impl Jaas {
     }
 }
 
-fn tokens(text: &str) -> Result<Vec<Token>, String> {
+/// Splits a JAAS line into tokens, skipping whitespace and Java comments.
+fn tokens/*>tokenize*/(text: &str) -> Result<Vec<Token>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.chars().peekable();
     while let Some(first) = rest.next() {
@@ -112,9 +122,9 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
             }
             _ if first.is_whitespace() => {}
             _ => {
-                let goes_on = |c: &char| !c.is_whitespace() && !"=;\"'".contains(*c);
+                let is_word_char = |c: &char| !c.is_whitespace() && !"=;\"'".contains(*c);
                 let word =
-                    std::iter::once(first).chain(std::iter::from_fn(|| rest.next_if(goes_on)));
+                    std::iter::once(first).chain(std::iter::from_fn(|| rest.next_if(is_word_char)));
                 tokens.push(Token::Text(word.collect::<String>().into()));
             }
         }
@@ -122,13 +132,14 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
     Ok(tokens)
 }
 
-/// With the escapes of Java's `StreamTokenizer`, which Kafka reads the line with.
-fn quoted(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result<SecretString, String> {
-    let open = || "has a quote that is not closed".to_owned();
+/// Reads a string from after its opening `quote` through the closing one. Resolves the escapes of
+/// Java's `StreamTokenizer`, with which Kafka parses the line.
+fn quoted/*>read_quoted*/(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result<SecretString, String> {
+    let unclosed = || "has a quote that is not closed".to_owned();
     let mut text = String::new();
     loop {
-        match rest.next().ok_or_else(open)? {
-            '\\' => text.push(match rest.next().ok_or_else(open)? {
+        match rest.next().ok_or_else(unclosed)? {
+            '\\' => text.push(match rest.next().ok_or_else(unclosed)? {
                 'a' => '\x07',
                 'b' => '\x08',
                 'f' => '\x0c',
@@ -145,10 +156,11 @@ fn quoted(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result<SecretString, S
     }
 }
 
-/// Up to three digits, and at most 255.
-fn octal(first: char, rest: &mut Peekable<Chars<'_>>) -> char {
-    let more = std::iter::from_fn(|| rest.next_if(|c| c.is_digit(8)));
-    let digits = std::iter::once(first).chain(more.take(if first <= '3' { 2 } else { 1 }));
+/// Reads an octal escape that starts with the digit `first`. It has up to three digits and a value
+/// of at most 255.
+fn octal/*>read_octal_escape*/(first: char, rest: &mut Peekable<Chars<'_>>) -> char {
+    let next_digits = std::iter::from_fn(|| rest.next_if(|c| c.is_digit(8)));
+    let digits = std::iter::once(first).chain(next_digits.take(if first <= '3' { 2 } else { 1 }));
     let number = digits
         .filter_map(|c| c.to_digit(8))
         .fold(0, |sum, digit| sum * 8 + digit);
@@ -166,10 +178,10 @@ mod tests {
         let check = |options: &str, expected: &[(&str, &str)]| {
             let jaas = Jaas::parse(&format!("{PLAIN} required{options}")).unwrap();
             assert_eq!(jaas.kind(), Some(LoginModule::Plain));
-            let found = jaas
+            let actual = jaas
                 .options()
                 .map(|(name, value)| (name, value.expose_secret()));
-            assert_eq!(found.collect::<Vec<_>>(), expected, "{options}");
+            assert_eq!(actual.collect::<Vec<_>>(), expected, "{options}");
         };
         check(";", &[]);
         check(
@@ -188,7 +200,7 @@ mod tests {
 
     #[test]
     fn no_refusal_and_no_debug_output_repeats_a_value() {
-        for (text, says) in [
+        for (text, expected) in [
             ("", "form"),
             ("hidden", "form"),
             ("M password=hidden;", "form"),
@@ -197,10 +209,10 @@ mod tests {
             ("M required a=\"hidden;", "quote"),
             ("M required; N required a=hidden;", "only one"),
         ] {
-            let why = Jaas::parse(text).unwrap_err();
+            let message = Jaas::parse(text).unwrap_err();
             assert!(
-                why.contains(says) && !why.contains("hidden"),
-                "{text}: {why}"
+                message.contains(expected) && !message.contains("hidden"),
+                "{text}: {message}"
             );
         }
         let jaas = Jaas::parse("M required a=hidden;").unwrap();

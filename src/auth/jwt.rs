@@ -1,4 +1,4 @@
-//! The check of a bearer token: a signed JWT (RFC 7519).
+//! Verifies bearer tokens, which are signed JWTs (RFC 7519).
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,28 +14,32 @@ use crate::error::Error;
 use crate::key_set::{KeySet, TokenHeader};
 use crate::users::{Identity, check_name};
 
-/// What a token must say.
+/// The requirements on the claims of a JWT.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TokenRules {
+    /// The required value of the `iss` claim.
     pub issuer: String,
-    /// A token must name one of them.
+    /// The accepted audiences. The `aud` claim must contain one of them.
     pub audiences: Vec<String>,
     /// The claim that names the user.
     pub principal_claim: String,
-    /// How far the issuer's clock may differ from this one.
+    /// The tolerance for `exp` and `nbf`: how far the issuer's clock may differ from the local one.
     pub clock_skew: Duration,
 }
 
-/// Rules, and a key set that may be replaced at any time. All threads share it.
+/// Verifies JWTs against fixed rules and a key set that can be replaced at any time. All threads
+/// share it.
 #[derive(Debug)]
 pub struct TokenVerifier {
     rules: TokenRules,
+    /// The issuer's public keys, or `None` until they are first loaded.
     keys: Mutex<Option<Arc<KeySet>>>,
-    missed: Notify,
+    /// Notified when a token names a key id that is not in the key set.
+    missed/*>unknown_key_seen*/: Notify,
 }
 
 impl TokenVerifier {
-    /// It accepts no token before it has keys.
+    /// Creates a verifier that accepts no token until [`TokenVerifier::set_keys`] is called.
     pub fn new(rules: TokenRules) -> Self {
         Self {
             rules,
@@ -48,12 +52,16 @@ impl TokenVerifier {
         *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(keys));
     }
 
-    /// Waits until a token has named a key that is not in the set: the issuer may have a new one.
-    pub async fn key_missed(&self) {
+    /// Waits until a token names a key that is not in the key set, which may mean that the issuer
+    /// has a new key.
+    pub async fn key_missed/*>wait_for_unknown_key*/(&self) {
         self.missed.notified().await;
     }
 
-    /// No claim is read before the signature has passed. The identity expires with the token, plus the clock skew.
+    /// Verifies a JWT, and returns the user that it names.
+    ///
+    /// No claim is read before the signature is verified. The login expires with the token, plus
+    /// the clock skew.
     pub(crate) fn verify(&self, token: &str, now: TimestampMs) -> Result<Identity, Error> {
         let keys = self
             .keys
@@ -82,16 +90,19 @@ impl TokenVerifier {
 }
 
 impl TokenRules {
-    fn judge(&self, claims: &Map<String, Value>, now: TimestampMs) -> Result<Identity, Error> {
+    /// Checks the issuer, audience and validity period of a JWT, and returns the user that it
+    /// names.
+    fn judge/*>check_claims*/(&self, claims: &Map<String, Value>, now: TimestampMs) -> Result<Identity, Error> {
         if claims.get("iss").and_then(Value::as_str) != Some(&self.issuer) {
             return Err(Error::refused("the token is from another issuer (iss)"));
         }
+        // `aud` is either one string or an array of strings.
         let audiences = match claims.get("aud") {
-            Some(Value::Array(several)) => several.as_slice(),
-            one => one.map_or(&[][..], std::slice::from_ref),
+            Some(Value::Array(values)) => values.as_slice(),
+            single => single.map_or(&[][..], std::slice::from_ref),
         };
         let mut audiences = audiences.iter().filter_map(Value::as_str);
-        if !audiences.any(|audience| self.audiences.iter().any(|ours| ours == audience)) {
+        if !audiences.any(|audience| self.audiences.iter().any(|accepted| accepted == audience)) {
             return Err(Error::refused("the token is for another audience (aud)"));
         }
         let skew_ms = i64::try_from(self.clock_skew.as_millis()).unwrap_or(i64::MAX);
@@ -101,7 +112,7 @@ impl TokenRules {
         if expires <= now {
             return Err(Error::refused("the token has expired"));
         }
-        if time_ms(claims, "nbf")?.is_some_and(|from| from.saturating_sub(skew_ms) > now.0) {
+        if time_ms(claims, "nbf")?.is_some_and(|not_before_ms| not_before_ms.saturating_sub(skew_ms) > now.0) {
             return Err(Error::refused("the token is not valid yet (nbf)"));
         }
         let claim = &self.principal_claim;
@@ -113,23 +124,25 @@ impl TokenRules {
     }
 }
 
-/// A claim in seconds since 1970, which may have a fraction.
-fn time_ms(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
-    let time = |value: &Value| match value.as_f64() {
+/// Returns the claim `name` in milliseconds since 1970, or `None` if it is absent. The token has it
+/// in seconds, possibly with a fraction.
+fn time_ms/*>time_claim_ms*/(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
+    let to_ms = |value: &Value| match value.as_f64() {
         // The cast saturates.
         Some(seconds) => Ok((seconds * 1000.0) as i64),
         None => Err(Error::malformed(format!(
             "the token's {name} is not a number"
         ))),
     };
-    claims.get(name).map(time).transpose()
+    claims.get(name).map(to_ms).transpose()
 }
 
-fn decode<T: DeserializeOwned>(part: &str) -> Result<T, Error> {
+/// Decodes the header or the claims of a JWT, which are JSON in base64url.
+fn decode/*>decode_part*/<T: DeserializeOwned>(part: &str) -> Result<T, Error> {
     let json = URL_SAFE_NO_PAD.decode(part).map_err(|_| no_jwt())?;
     serde_json::from_slice(&json).map_err(|_| no_jwt())
 }
 
-fn no_jwt() -> Error {
+fn no_jwt/*>malformed_jwt*/() -> Error {
     Error::malformed("the token is not a signed JWT")
 }

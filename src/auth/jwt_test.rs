@@ -1,4 +1,4 @@
-//! Which tokens pass.
+//! Tests of JWT verification and of key sets.
 
 use std::time::Duration;
 
@@ -11,12 +11,13 @@ use crate::testing::TestIssuer;
 use crate::*;
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
-/// A key and a token for `billing`, made by OpenSSL.
+/// The modulus of an RSA key that OpenSSL generated.
 const MODULUS: &str = "tb6qICvhg0UdndUqaSt6DqorZyJK_TWVqedkivbh0DC1zHhmBFvQTIwbqf1bHi6AExNJqqr7Z1HaQM7VWfp3aTqQ2MjdwUxw\
     FosboplndxrJihe3VwNbZxGUUO3F3Xa3vG7A_TfohMft_DZ0_dQ-06XQwYXcXjsMD_SYwgZTEhb6iyhHmO0-ieEpKAttThz_\
     9Rdl7IcB8WKAxTKOaQUr3VPzFMSCb2YPRzQXL8_SSnoyb_bzbVJKk80RVknd3NBgHq5AqOgIoyAotFmNB9DvbCXpDK1XQgbW\
     4wBe4Q9v6_zKRlKmxCa4gYWaW_LYA47Rc_DD42-604m55PkfY2S9Vw";
-const RS256: &str = "eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJodHRwczovL2lzc3Vlci50ZXN0IiwiYXVkIjoiY29yZWxvZyIsInN1YiI6ImJpbGx\
+/// A token for the user `billing`, which OpenSSL signed with the key of [`MODULUS`].
+const RS256/*>RS256_TOKEN*/: &str = "eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJodHRwczovL2lzc3Vlci50ZXN0IiwiYXVkIjoiY29yZWxvZyIsInN1YiI6ImJpbGx\
     pbmciLCJleHAiOjIwMDB9.JoNLJGzfXVpdLeLirR8cU7VCbLf44HdfG-UCWijHH7-wTE6eylld_WoqYBVy1-tmfh5cGG7IKe\
     2U56VDIUUqGg8JL0fNF1Kd6UfqpaumTLt_XaMIRTm2sS7jJQZu4ZAqGCunhIWZ16KDdmbVzaj2C56gXz__UWW5Wh-CSsJaex\
     VP-17Jfdas-Q5sB7DyQiZzptQ9tQI9LbMiK0INXFWeVg4RMRFTytRgVgwB_V_e52JJJQQK1X5eGb26c_5dBlcsGurwVVxqiT\
@@ -31,16 +32,16 @@ fn verifier(keys: &str) -> TokenVerifier {
     verifier
 }
 
-/// The principal, or why there is none.
+/// Verifies `token`, and asserts that the principal or the error message contains `expected`.
 fn check(keys: &str, token: &str, expected: &str) {
-    let found = match verifier(keys).verify(token, NOW) {
+    let actual = match verifier(keys).verify(token, NOW) {
         Ok(identity) => identity.principal.to_string(),
         Err(error) => error.to_string(),
     };
-    assert!(found.contains(expected), "{found}, and not {expected}");
+    assert!(actual.contains(expected), "{actual}, and not {expected}");
 }
 
-fn claims() -> Value {
+fn claims/*>valid_claims*/() -> Value {
     json!({"iss": TestIssuer::ISSUER, "aud": "corelog", "sub": "billing", "exp": 2000})
 }
 
@@ -85,7 +86,7 @@ fn issuer_audience_and_times_are_all_checked() {
 #[test]
 fn the_key_decides_the_algorithm() {
     let rsa =
-        |more: &str| format!(r#"{{"keys":[{{"kty":"RSA","n":"{MODULUS}","e":"AQAB"{more}}}]}}"#);
+        |extra_fields: &str| format!(r#"{{"keys":[{{"kty":"RSA","n":"{MODULUS}","e":"AQAB"{extra_fields}}}]}}"#);
     check(&rsa(""), RS256, "User:billing");
     check(&rsa(r#","alg":"RS256","use":"sig""#), RS256, "User:billing");
     check(&rsa(r#","alg":"PS256""#), RS256, "signature");
@@ -106,7 +107,8 @@ fn the_key_decides_the_algorithm() {
     );
 }
 
-/// RFC 7515, appendix A.3. The issuer is looked at only after the signature has passed.
+/// The example is from RFC 7515, appendix A.3. An error about the issuer shows that the signature
+/// was accepted.
 #[test]
 fn the_signature_of_the_rfc_passes() {
     let keys = r#"{"keys":[{"kty":"EC","crv":"P-256","x":"f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",
@@ -119,48 +121,48 @@ fn the_signature_of_the_rfc_passes() {
 
 #[tokio::test]
 async fn only_keys_of_the_set_count() {
-    let ours = TestIssuer::new(1);
-    let other = TestIssuer::new(2);
-    let keys = ours.key_set();
-    let own_key: Value = serde_json::from_str(&other.key_set()).unwrap();
+    let trusted = TestIssuer::new(1);
+    let untrusted = TestIssuer::new(2);
+    let keys = trusted.key_set();
+    let untrusted_keys: Value = serde_json::from_str(&untrusted.key_set()).unwrap();
     check(
         &keys,
-        &other.sign(&json!({"alg": "EdDSA", "kid": "key-1"}), &claims()),
+        &untrusted.sign(&json!({"alg": "EdDSA", "kid": "key-1"}), &claims()),
         "signature",
     );
     check(
         &keys,
-        &other.sign(
-            &json!({"alg": "EdDSA", "jwk": own_key["keys"][0]}),
+        &untrusted.sign(
+            &json!({"alg": "EdDSA", "jwk": untrusted_keys["keys"][0]}),
             &claims(),
         ),
         "signature",
     );
     check(
         &keys,
-        &ours.sign(&json!({"alg": "EdDSA", "crit": ["b64"]}), &claims()),
+        &trusted.sign(&json!({"alg": "EdDSA", "crit": ["b64"]}), &claims()),
         "critical",
     );
     for token in ["", "a.b", "a.b.c", "a.b.c.d.e"] {
         check(&keys, token, "not a signed JWT");
     }
     let verifier = verifier(&keys);
-    let token = other.token("a", TimestampMs(2_000_000));
+    let token = untrusted.token("a", TimestampMs(2_000_000));
     assert!(verifier.verify(&token, NOW).is_err());
     verifier.key_missed().await;
-    verifier.set_keys(KeySet::parse(other.key_set().as_bytes()).unwrap());
+    verifier.set_keys(KeySet::parse(untrusted.key_set().as_bytes()).unwrap());
     assert!(verifier.verify(&token, NOW).is_ok());
     assert!(
         verifier
-            .verify(&ours.token("a", TimestampMs(2_000_000)), NOW)
+            .verify(&trusted.token("a", TimestampMs(2_000_000)), NOW)
             .is_err()
     );
 }
 
 #[test]
 fn a_key_set_needs_a_public_signing_key() {
-    let rsa = |more: &str| format!(r#"{{"kty":"RSA","n":"{MODULUS}","e":"AQAB",{more}}}"#);
-    let useless = [
+    let rsa = |extra_fields: &str| format!(r#"{{"kty":"RSA","n":"{MODULUS}","e":"AQAB",{extra_fields}}}"#);
+    let unusable_keys = [
         r#"{"kty":"oct","k":"c2VjcmV0"}"#.to_owned(),
         r#"{"kty":"future"}"#.to_owned(),
         rsa(r#""use":"enc""#),
@@ -170,11 +172,11 @@ fn a_key_set_needs_a_public_signing_key() {
     .join(",");
     let parse = |keys: &str| KeySet::parse(format!(r#"{{"keys":[{keys}]}}"#).as_bytes());
     assert!(
-        parse(&useless)
+        parse(&unusable_keys)
             .unwrap_err()
             .to_string()
             .contains("has 0 public")
     );
-    assert!(parse(&format!("{useless},{}", rsa(r#""kid":"a""#))).is_ok());
+    assert!(parse(&format!("{unusable_keys},{}", rsa(r#""kid":"a""#))).is_ok());
     assert!(KeySet::parse(b"<html>").is_err());
 }

@@ -6,35 +6,40 @@ use serde::Deserialize;
 
 use crate::error::Error;
 
-/// A token that names no key is tried against each.
+/// The most signing keys in a key set. It bounds the work for a token without a key id, which is
+/// tried against every key.
 const KEYS_MAX: usize = 64;
 
-/// At least one key that checks signatures.
+/// The public keys with which an identity provider's JWTs are verified. Never empty.
 #[derive(Debug)]
 pub struct KeySet(Vec<Key>);
 
+/// A public key of a key set, with the one algorithm for which it is used.
 #[derive(Debug)]
-struct Key {
+struct Key/*>VerificationKey*/ {
+    /// The key id (`kid`) by which tokens refer to this key.
     id: Option<String>,
-    /// The key decides the algorithm. A token that could choose would choose none, or a public key as a secret.
+    /// The only signature algorithm accepted with this key. If the token could choose, a forger
+    /// would choose `none`, or HMAC with the public key as the secret.
     algorithm: Algorithm,
-    public: DecodingKey,
+    public/*>public_key*/: DecodingKey,
 }
 
+/// A JSON Web Key Set whose keys are not parsed yet, so that an unsupported key can be skipped.
 #[derive(Deserialize)]
-struct Document {
+struct Document/*>JwksDocument*/ {
     keys: Vec<serde_json::Value>,
 }
 
 impl KeySet {
-    /// Skips keys for encryption, shared secrets, and keys of unknown kinds.
+    /// Parses a JSON Web Key Set. Skips encryption keys, shared secrets, and keys of unknown types.
     ///
     /// # Errors
-    /// This is no key set, or none of its keys can be used.
+    /// If the JSON is not a key set, or has no usable key or too many.
     pub fn parse(json: &[u8]) -> Result<Self, Error> {
         let document: Document = serde_json::from_slice(json).map_err(|_| {
             Error::malformed(
-                "this is no JSON Web Key Set: it must be an object with an array \"keys\"",
+                "the document is not a JSON Web Key Set: it must be an object with an array \"keys\"",
             )
         })?;
         let keys: Vec<Key> = document.keys.into_iter().filter_map(Key::of).collect();
@@ -46,34 +51,39 @@ impl KeySet {
         }
     }
 
-    pub(crate) fn has(&self, id: &str) -> bool {
+    pub(crate) fn has/*>contains_key_id*/(&self, id: &str) -> bool {
         self.0.iter().any(|key| key.id.as_deref() == Some(id))
     }
 
-    /// Whether a key of this id has made the signature, with the algorithm that the token claims.
-    pub(crate) fn has_signed(&self, header: &TokenHeader, message: &str, signature: &str) -> bool {
-        let claimed = header.alg.parse::<Algorithm>().ok();
-        let fits = |key: &&Key| {
-            (header.kid.is_none() || key.id == header.kid) && Some(key.algorithm) == claimed
+    /// Returns whether `message` was signed by a key with the header's algorithm and, if the header
+    /// has one, its key id.
+    pub(crate) fn has_signed/*>is_signature_valid*/(&self, header: &TokenHeader, message: &str, signature: &str) -> bool {
+        let claimed_algorithm = header.alg.parse::<Algorithm>().ok();
+        let is_candidate = |key: &&Key| {
+            (header.kid.is_none() || key.id == header.kid) && Some(key.algorithm) == claimed_algorithm
         };
-        self.0.iter().filter(fits).any(|key| {
+        self.0.iter().filter(is_candidate).any(|key| {
             jsonwebtoken::crypto::verify(signature, message.as_bytes(), &key.public, key.algorithm)
                 .unwrap_or(false)
         })
     }
 }
 
-/// What is read of a token's header. A key or an address in it is never used.
+/// The fields of a JWT's header that verification reads. A key or a URL in the header is never
+/// used.
 #[derive(Deserialize)]
-pub(crate) struct TokenHeader {
+pub(crate) struct TokenHeader/*>JwtHeader*/ {
+    /// The signature algorithm that the token claims.
     alg: String,
+    /// The id of the signing key.
     pub(crate) kid: Option<String>,
-    /// Extensions that a reader must understand.
+    /// The critical extensions, which a verifier must understand. None is supported.
     pub(crate) crit: Option<serde_json::Value>,
 }
 
 impl Key {
-    fn of(json: serde_json::Value) -> Option<Self> {
+    /// Parses a JSON Web Key. Returns `None` unless it is a supported public key for signatures.
+    fn of/*>from_jwk*/(json: serde_json::Value) -> Option<Self> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
         let jwk: Jwk = serde_json::from_value(json).ok()?;
         let usage = &jwk.common.public_key_use;
@@ -83,12 +93,12 @@ impl Key {
             .is_some_and(|usage| *usage != PublicKeyUse::Signature)
             || operations
                 .as_ref()
-                .is_some_and(|all| !all.contains(&KeyOperations::Verify))
+                .is_some_and(|operations| !operations.contains(&KeyOperations::Verify))
         {
             return None;
         }
-        // The first one counts if the key names none.
-        let possible: &[Algorithm] = match &jwk.algorithm {
+        // The first algorithm is the default for a key without `alg`.
+        let allowed_algorithms: &[Algorithm] = match &jwk.algorithm {
             AlgorithmParameters::RSA(_) => &[RS256, RS384, RS512, PS256, PS384, PS512],
             AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => &[ES256],
             AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P384 => &[ES384],
@@ -98,10 +108,10 @@ impl Key {
             _ => return None,
         };
         let algorithm = match jwk.common.key_algorithm {
-            Some(named) => Algorithm::try_from(named)
+            Some(declared) => Algorithm::try_from(declared)
                 .ok()
-                .filter(|named| possible.contains(named))?,
-            None => *possible.first()?,
+                .filter(|declared| allowed_algorithms.contains(declared))?,
+            None => *allowed_algorithms.first()?,
         };
         Some(Self {
             public: DecodingKey::from_jwk(&jwk).ok()?,

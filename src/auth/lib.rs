@@ -1,7 +1,8 @@
 //! Authentication: both sides of each SASL mechanism, as state machines without I/O.
 //!
-//! A client runs a [`ClientLogin`] and a listener a [`ServerLogin`]; the caller carries their tokens. Only [`Url`] and
-//! [`TokenEndpoint`] touch files and the network. The crate stores no users, and never decides what a principal may do.
+//! A client runs a [`ClientLogin`] and a listener runs a [`ServerLogin`]. The caller transports
+//! their messages. Only [`Url`], [`TokenEndpoint`] and [`read_saved_text`] access files or the
+//! network. The crate stores no users, and never decides what a principal may do.
 
 mod bearer;
 mod client;
@@ -13,7 +14,7 @@ mod jaas;
 mod jwt;
 mod key_set;
 mod mechanism;
-mod pasted;
+mod pasted/*>secret_text*/;
 mod plain;
 mod properties;
 mod scram;

@@ -1,4 +1,5 @@
-//! Both sides of each mechanism: against the examples of the RFCs, and against each other.
+//! Tests both sides of each SASL mechanism against the examples of the RFCs, and against each
+//! other.
 
 use std::sync::Arc;
 
@@ -12,18 +13,19 @@ use crate::users::Account;
 use crate::*;
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
-/// RFC 7677, section 3.
+// The example exchange of RFC 7677, section 3.
 const SALT: &str = "W22ZaJ0SNY7soEsUEjb6gQ==";
 const CLIENT_NONCE: &str = "rOprNGfwEbeRWgbNEkqO";
 const SERVER_NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
 const PROOF: &str = "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
 const SIGNATURE: &str = "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
 
+/// An in-memory user store, in the order in which the credentials were set.
 #[derive(Default)]
-struct Stored(Vec<(&'static str, Hash, Credential)>);
+struct Stored/*>TestUsers*/(Vec<(&'static str, Hash, Credential)>);
 
 impl Stored {
-    fn with(mut self, name: &'static str, hash: Hash, password: &str) -> Self {
+    fn with/*>with_user*/(mut self, name: &'static str, hash: Hash, password: &str) -> Self {
         let salt = STANDARD.decode(SALT).unwrap();
         self.0.push((
             name,
@@ -40,8 +42,8 @@ impl Users for Stored {
     }
 
     fn credential(&self, name: &str, hash: Hash) -> Option<Credential> {
-        let found = self.0.iter().find(|user| (user.0, user.1) == (name, hash));
-        found.map(|user| user.2.clone())
+        let entry = self.0.iter().find(|user| (user.0, user.1) == (name, hash));
+        entry.map(|user| user.2.clone())
     }
 
     fn newest(&self, name: &str) -> Option<Hash> {
@@ -79,40 +81,43 @@ fn plain(user: &str, password: &str) -> Credentials {
     Credentials::Plain { user, password }
 }
 
+/// Runs a complete login between a client and a server, and returns the server's result.
 fn login(
     credentials: &Credentials,
     users: &Stored,
     verifiers: &Verifiers,
 ) -> Result<Identity, Error> {
     let mut server = ServerLogin::new(credentials.mechanism(), [1; NONCE_BYTES]);
-    let (mut client, mut token) = ClientLogin::start(credentials);
+    let (mut client, mut message) = ClientLogin::start(credentials);
     loop {
-        let (identity, answer) = match server.step(token.expose_secret(), users, verifiers)? {
+        let (identity, response) = match server.step(message.expose_secret(), users, verifiers)? {
             ServerStep::Challenge(challenge) => (None, challenge),
             ServerStep::Check(check) => (Some(check.run(NOW)?), Vec::new()),
-            ServerStep::Done(identity, last) => (Some(identity), last),
+            ServerStep::Done(identity, server_final) => (Some(identity), server_final),
         };
-        match client.step(&answer).unwrap() {
-            ClientStep::Send(next) => token = next,
+        match client.step(&response).unwrap() {
+            ClientStep::Send(next) => message = next,
             ClientStep::Done => return Ok(identity.unwrap()),
         }
     }
 }
 
-/// The server of the RFC's example, given this final message.
-fn finish(hash: Hash, last: &str) -> Result<String, Error> {
+/// Runs the server of the RFC's example with `client_final`, and returns the server's final
+/// message.
+fn finish/*>run_example_server*/(hash: Hash, client_final: &str) -> Result<String, Error> {
     let users = Stored::default().with("user", hash, "pencil");
-    let first = format!("n,,n=user,r={CLIENT_NONCE}");
-    let first = ClientFirst::parse(&first).unwrap();
-    let (server, challenge) = first.challenge(Account::find(&users, "user", hash), SERVER_NONCE);
+    let client_first = format!("n,,n=user,r={CLIENT_NONCE}");
+    let client_first = ClientFirst::parse(&client_first).unwrap();
+    let (server, challenge) = client_first.challenge(Account::find(&users, "user", hash), SERVER_NONCE);
     assert_eq!(
         challenge,
         format!("r={CLIENT_NONCE}{SERVER_NONCE},s={SALT},i=4096")
     );
-    server.verify(last).map(|(_, signature)| signature)
+    server.verify(client_final).map(|(_, signature)| signature)
 }
 
-fn client(hash: Hash) -> Introduced {
+/// Returns the client of the RFC's example, after its first message.
+fn client/*>example_client*/(hash: Hash) -> Introduced {
     let (client, first) = Introduced::new(hash, "user", "pencil".into(), CLIENT_NONCE.into());
     assert_eq!(first, format!("n,,n=user,r={CLIENT_NONCE}"));
     client
@@ -121,71 +126,71 @@ fn client(hash: Hash) -> Introduced {
 #[test]
 fn scram_is_that_of_rfc_7677() {
     // No RFC has an example of SHA-512. This one is the same exchange, computed by Python's hashlib.
-    let long = (
+    let sha512_example = (
         Hash::Sha512,
         "gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",
         "ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==",
     );
-    for (hash, proof, signature) in [(Hash::Sha256, PROOF, SIGNATURE), long] {
+    for (hash, proof, signature) in [(Hash::Sha256, PROOF, SIGNATURE), sha512_example] {
         let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
-        let (client, last) = client(hash)
+        let (client, client_final) = client(hash)
             .prove(&format!("r={nonce},s={SALT},i=4096"))
             .unwrap();
-        assert_eq!(last, format!("c=biws,r={nonce},p={proof}"));
-        let answer = finish(hash, &last).unwrap();
-        assert_eq!(answer, format!("v={signature}"));
-        client.verify(&answer).unwrap();
+        assert_eq!(client_final, format!("c=biws,r={nonce},p={proof}"));
+        let server_final = finish(hash, &client_final).unwrap();
+        assert_eq!(server_final, format!("v={signature}"));
+        client.verify(&server_final).unwrap();
     }
 }
 
-/// Each proof is right for its message, so only the nonce decides.
+/// Each proof is valid for its message, so the result depends only on the nonce.
 #[test]
 fn the_server_accepts_its_own_nonce_in_exactly_two_forms() {
     let check = |nonce: String, proof: &str, expected: Result<(), &str>| {
-        let found = finish(Hash::Sha256, &format!("c=biws,r={nonce},p={proof}"));
-        let found = found.map(drop).map_err(|error| error.to_string());
-        assert_eq!(found, expected.map_err(str::to_owned), "{nonce}");
+        let actual = finish(Hash::Sha256, &format!("c=biws,r={nonce},p={proof}"));
+        let actual = actual.map(drop).map_err(|error| error.to_string());
+        assert_eq!(actual, expected.map_err(str::to_owned), "{nonce}");
     };
-    let both = format!("{CLIENT_NONCE}{SERVER_NONCE}");
-    let foreign = Err("the SCRAM nonce is not the server's");
-    check(both.clone(), PROOF, Ok(()));
+    let combined_nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
+    let wrong_nonce = Err("the SCRAM nonce is not the server's");
+    check(combined_nonce.clone(), PROOF, Ok(()));
     check(
-        format!("{CLIENT_NONCE}{both}"),
+        format!("{CLIENT_NONCE}{combined_nonce}"),
         "1Y75+q7XaCGJj/r6vyQWwoNxSzV5ksS8xhp5Lqyriec=",
         Ok(()),
     );
     check(
         CLIENT_NONCE.into(),
         "O9uzSubb+3i48FupGqpwHCRwCzqSP7Ka+/+aEQLF0vQ=",
-        foreign,
+        wrong_nonce,
     );
     check(
-        format!("x{both}"),
+        format!("x{combined_nonce}"),
         "p7x95cxl15Yv6bKlx4AhGsuqndss3Z8C23UR4HdPPpQ=",
-        foreign,
+        wrong_nonce,
     );
 }
 
 #[test]
 fn a_proof_of_another_length_or_header_is_refused() {
-    let right = STANDARD.decode(PROOF).unwrap();
-    let longer = [&right[..], &[0]].concat();
+    let valid = STANDARD.decode(PROOF).unwrap();
+    let longer = [&valid[..], &[0]].concat();
     for (binding, proof) in [
-        ("biws", &right[..31]),
+        ("biws", &valid[..31]),
         ("biws", &longer[..]),
         ("biws", &[][..]),
-        ("eSws", &right[..]),
+        ("eSws", &valid[..]),
     ] {
-        let last = format!(
+        let client_final = format!(
             "c={binding},r={CLIENT_NONCE}{SERVER_NONCE},p={}",
             STANDARD.encode(proof)
         );
-        assert!(finish(Hash::Sha256, &last).is_err(), "{last}");
+        assert!(finish(Hash::Sha256, &client_final).is_err(), "{client_final}");
     }
 }
 
 #[test]
-fn a_client_believes_no_false_server() {
+fn a_client_believes_no_false_server/*>a_client_refuses_a_server_with_invalid_scram_messages*/() {
     let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
     for challenge in [
         format!("r={SERVER_NONCE},s={SALT},i=4096"),
@@ -199,7 +204,7 @@ fn a_client_believes_no_false_server() {
             "{challenge}"
         );
     }
-    for last in [
+    for server_final in [
         format!("v={PROOF}"),
         "v=".into(),
         "e=other-error".into(),
@@ -208,7 +213,7 @@ fn a_client_believes_no_false_server() {
         let (client, _) = client(Hash::Sha256)
             .prove(&format!("r={nonce},s={SALT},i=4096"))
             .unwrap();
-        assert!(client.verify(&last).is_err(), "{last}");
+        assert!(client.verify(&server_final).is_err(), "{server_final}");
     }
 }
 
@@ -217,8 +222,8 @@ fn an_empty_password_is_refused_also_if_it_is_the_configured_one() {
     let mut verifiers = Verifiers::default();
     verifiers.passwords.insert("c", &"".into());
     let check = Check::password("c", "".into(), &Stored::default(), &verifiers);
-    let found = check.and_then(|check| check.run(NOW));
-    assert_eq!(found, Err(Error::malformed("the password is empty")));
+    let actual = check.and_then(|check| check.run(NOW));
+    assert_eq!(actual, Err(Error::malformed("the password is empty")));
 }
 
 #[test]
@@ -230,10 +235,10 @@ fn only_the_right_password_logs_in() {
     let mut verifiers = Verifiers::default();
     verifiers.passwords.insert("c", &"listed".into());
     let check = |credentials: Credentials, expected: Option<&str>| {
-        let found = login(&credentials, &users, &verifiers);
-        let found = found.map(|identity| identity.principal.name().to_owned());
+        let actual = login(&credentials, &users, &verifiers);
+        let actual = actual.map(|identity| identity.principal.name().to_owned());
         let expected = expected.map(str::to_owned).ok_or(Error::wrong_password());
-        assert_eq!(found, expected, "{credentials:?}");
+        assert_eq!(actual, expected, "{credentials:?}");
     };
     check(scram(Hash::Sha256, "a=,ä", "pä,ss"), Some("a=,ä"));
     check(scram(Hash::Sha512, "b", "word"), Some("b"));
@@ -263,14 +268,14 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
         };
         String::from_utf8(challenge).unwrap()
     };
-    let known = challenge("known");
-    let unknown = challenge("unknown");
+    let known_challenge = challenge("known");
+    let unknown_challenge = challenge("unknown");
     assert!(
-        unknown.len() == known.len() && unknown.ends_with(",i=8192"),
-        "{unknown}"
+        unknown_challenge.len() == known_challenge.len() && unknown_challenge.ends_with(",i=8192"),
+        "{unknown_challenge}"
     );
-    assert_eq!(unknown, challenge("unknown"));
-    assert_ne!(unknown, challenge("another"));
+    assert_eq!(unknown_challenge, challenge("unknown"));
+    assert_ne!(unknown_challenge, challenge("another"));
     let decoy = Account::find_newest(&users, "unknown");
     assert_eq!(
         (decoy.hash, decoy.credential.iterations),
@@ -295,18 +300,18 @@ fn plain_and_bearer_messages_are_those_of_their_rfcs() {
     let (_, sent) = ClientLogin::start(&plain("tim", "tanstaaftanstaaf"));
     assert_eq!(sent.expose_secret(), tim.as_bytes());
     assert_eq!(plain::parse(tim).unwrap().0, "tim");
-    for wrong in ["", "tim", "\0tim", "\0tim\0", "\0\0x", "\0tim\0a\0b"] {
+    for invalid in ["", "tim", "\0tim", "\0tim\0", "\0\0x", "\0tim\0a\0b"] {
         assert_eq!(
-            plain::parse(wrong).unwrap_err().kind,
+            plain::parse(invalid).unwrap_err().kind,
             ErrorKind::Malformed,
-            "{wrong:?}"
+            "{invalid:?}"
         );
     }
     // RFC 7628, section 4.1.
     let example = "n,a=user@example.com,\x01host=server.example.com\x01port=143\x01\
                    auth=Bearer vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg==\x01\x01";
-    let (acts_for, token) = bearer::parse(example).unwrap();
-    assert_eq!(acts_for.as_deref(), Some("user@example.com"));
+    let (authorization_id, token) = bearer::parse(example).unwrap();
+    assert_eq!(authorization_id.as_deref(), Some("user@example.com"));
     assert_eq!(
         token.expose_secret(),
         "vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg=="
@@ -343,11 +348,11 @@ fn nobody_acts_for_another_user() {
             ),
         ] {
             let mut server = ServerLogin::new(mechanism, [1; NONCE_BYTES]);
-            let found = match server.step(message.as_bytes(), &users, &verifiers) {
+            let is_accepted = match server.step(message.as_bytes(), &users, &verifiers) {
                 Ok(ServerStep::Check(check)) => check.run(NOW).is_ok(),
                 other => other.is_ok(),
             };
-            assert_eq!(found, passes, "{mechanism} {id}");
+            assert_eq!(is_accepted, passes, "{mechanism} {id}");
         }
     }
 }
@@ -383,8 +388,8 @@ fn mutated_messages_never_panic_and_never_log_in() {
         tokens: Some(Arc::new(TestIssuer::new(1).verifier())),
         ..Verifiers::default()
     };
-    let first = format!("n,a=user,n=user,r={CLIENT_NONCE},x=y");
-    let last = format!(
+    let client_first = format!("n,a=user,n=user,r={CLIENT_NONCE},x=y");
+    let client_final = format!(
         "c=bixhPXVzZXIs,r={CLIENT_NONCE}{},p={PROOF}",
         scram::nonce([1; NONCE_BYTES])
     );
@@ -394,14 +399,14 @@ fn mutated_messages_never_panic_and_never_log_in() {
     );
     let mut random = Random::new(5);
     for round in 0..6000 {
-        let (mechanism, before, seed) = [
-            (Mechanism::Scram(Hash::Sha256), None, first.as_str()),
-            (Mechanism::Scram(Hash::Sha256), Some(&first), last.as_str()),
+        let (mechanism, previous_message, seed) = [
+            (Mechanism::Scram(Hash::Sha256), None, client_first.as_str()),
+            (Mechanism::Scram(Hash::Sha256), Some(&client_first), client_final.as_str()),
             (Mechanism::OAuthBearer, None, bearer.as_str()),
         ][round % 3];
         let mut server = ServerLogin::new(mechanism, [1; NONCE_BYTES]);
-        if let Some(before) = before {
-            assert!(server.step(before.as_bytes(), &users, &verifiers).is_ok());
+        if let Some(previous_message) = previous_message {
+            assert!(server.step(previous_message.as_bytes(), &users, &verifiers).is_ok());
         }
         let mutant = corelog_fuzz::mutate(&mut random, seed.as_bytes(), "=,ä\x01".as_bytes());
         match server.step(&mutant, &users, &verifiers) {
@@ -416,13 +421,13 @@ fn secrets_never_print() {
     let mut passwords = Passwords::default();
     passwords.insert("a", &"hidden".into());
     let credential = Credential::derive(Hash::Sha256, &"hidden".into(), b"salt", 4096);
-    let shown = format!("{:?} {passwords:?} {credential:?}", plain("a", "hidden"));
+    let output = format!("{:?} {passwords:?} {credential:?}", plain("a", "hidden"));
     assert!(
-        !shown.contains("hidden") && !shown.contains("key"),
-        "{shown}"
+        !output.contains("hidden") && !output.contains("key"),
+        "{output}"
     );
-    let one = random_password();
-    let other = random_password();
-    assert_eq!(one.expose_secret().len(), 32);
-    assert_ne!(one.expose_secret(), other.expose_secret());
+    let first = random_password();
+    let second = random_password();
+    assert_eq!(first.expose_secret().len(), 32);
+    assert_ne!(first.expose_secret(), second.expose_secret());
 }

@@ -5,13 +5,14 @@ use std::str::FromStr;
 
 use crate::credential::Hash;
 
+/// A supported SASL mechanism.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Mechanism {
-    /// RFC 4616.
+pub enum Mechanism/*>SaslMechanism*/ {
+    /// A username and a cleartext password (RFC 4616).
     Plain,
-    /// RFC 5802 and 7677.
+    /// A challenge and response that never sends the password (RFC 5802 and 7677).
     Scram(Hash),
-    /// RFC 7628.
+    /// An OAuth bearer token (RFC 7628).
     OAuthBearer,
 }
 
@@ -23,7 +24,7 @@ impl Mechanism {
         Mechanism::OAuthBearer,
     ];
 
-    /// As a handshake spells it.
+    /// Returns the mechanism's name in a SaslHandshake request, such as `SCRAM-SHA-256`.
     pub fn name(self) -> &'static str {
         match self {
             Mechanism::Plain => "PLAIN",
@@ -40,21 +41,21 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// For settings: the case doesn't matter.
+/// Parses the value of a setting, ignoring case.
 impl FromStr for Mechanism {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let mut all = Self::ALL.into_iter();
-        all.find(|mechanism| mechanism.name().eq_ignore_ascii_case(text))
+        let mut mechanisms = Self::ALL.into_iter();
+        mechanisms.find(|mechanism| mechanism.name().eq_ignore_ascii_case(text))
             .ok_or_else(|| {
-                let what = if text.eq_ignore_ascii_case("GSSAPI") {
+                let problem = if text.eq_ignore_ascii_case("GSSAPI") {
                     "GSSAPI (Kerberos) is not supported".to_owned()
                 } else {
                     format!("there is no mechanism {text:?}")
                 };
-                format!("{what}: use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER")
+                format!("{problem}: use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER")
             })
     }
 }

@@ -1,24 +1,28 @@
-//! Secrets as people paste and save them.
+//! Handles the side effects of pasting secrets and saving them with an editor.
 
 use std::io;
 use std::path::Path;
 
 use corelog_base::SavedText;
 
-/// As [`std::fs::read_to_string`], but with any editor's encoding and line ends.
+/// Reads a text file like [`std::fs::read_to_string`], but accepts any editor's encoding and line
+/// endings.
 ///
 /// # Errors
-/// The file can't be read, or is no text.
+/// If the file can't be read, or is not text.
 pub fn read_saved_text(path: &Path) -> io::Result<String> {
     match SavedText::decode(&std::fs::read(path)?) {
         Ok(saved) => Ok(saved.text),
-        Err(why) => Err(io::Error::other(format!("it {why}"))),
+        Err(reason) => Err(io::Error::other(format!("it {reason}"))),
     }
 }
 
-/// What a password or a name has that is probably not meant, as the end of a sentence about it. Nothing is ever
-/// removed, because Kafka's clients send these characters too.
-pub fn stray_characters(text: &str) -> Option<&'static str> {
+/// Returns a warning if a password or username has spaces or quotes at its ends, which are probably
+/// unintended.
+///
+/// The warning is the end of a sentence about the value. The characters are never removed, because
+/// Kafka's clients send them too.
+pub fn stray_characters/*>describe_stray_characters*/(text: &str) -> Option<&'static str> {
     let quotes = ['"', '\'', '“', '”', '„', '‘', '’'];
     let is_blank = |c: char| c.is_whitespace() || c == '\u{200b}';
     if text.starts_with(is_blank) || text.ends_with(is_blank) {
@@ -35,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_ends_of_a_password_are_doubted() {
+    fn only_the_ends_of_a_password_are_doubted/*>only_the_ends_of_a_password_cause_a_warning*/() {
         for text in ["a ", "\ta", "a\u{a0}", "\"a\"", "'a'", "“a”"] {
             assert!(stray_characters(text).is_some(), "{text}");
         }

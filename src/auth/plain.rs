@@ -1,23 +1,25 @@
-//! The one message of PLAIN (RFC 4616): `[authorization id] NUL user NUL password`.
+//! The only message of SASL/PLAIN (RFC 4616): `[authorization id] NUL user NUL password`.
 
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
 use crate::error::Error;
 use crate::users::{check_acts_for, check_name};
 
-pub(crate) fn message(user: &str, password: &SecretString) -> SecretSlice<u8> {
+/// Encodes the client's PLAIN message, without an authorization id.
+pub(crate) fn message/*>encode_message*/(user: &str, password: &SecretString) -> SecretSlice<u8> {
     let parts = ["", user, password.expose_secret()];
     parts.join("\0").into_bytes().into()
 }
 
-/// The user and the password.
-pub(crate) fn parse(message: &str) -> Result<(&str, SecretString), Error> {
+/// Parses and validates a client's PLAIN message. Returns the username and the password.
+pub(crate) fn parse/*>parse_message*/(message: &str) -> Result<(&str, SecretString), Error> {
+    // A fourth part makes the pattern fail, so a message with an extra NUL is refused.
     let parts: Vec<&str> = message.splitn(4, '\0').collect();
-    let [acts_for, user, password] = parts[..] else {
-        return Err(Error::malformed("a PLAIN message has three parts"));
+    let [authorization_id, user, password] = parts[..] else {
+        return Err(Error::malformed("a PLAIN message must have three parts"));
     };
     check_name(user)?;
-    check_acts_for(Some(acts_for).filter(|id| !id.is_empty()), user)?;
+    check_acts_for(Some(authorization_id).filter(|id| !id.is_empty()), user)?;
     if password.is_empty() {
         return Err(Error::malformed("the password is empty"));
     }

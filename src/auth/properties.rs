@@ -1,57 +1,64 @@
-//! Kafka's format of settings, for brokers and clients: that of `java.util.Properties`.
+//! Parses the format of `java.util.Properties`, in which Kafka's brokers and clients are
+//! configured.
 
-/// One entry.
+/// An entry of a Java properties file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Property {
-    /// On which it begins; the first is 1.
+    /// The number of the line on which the entry begins, counted from 1.
     pub line: usize,
     pub name: String,
     pub value: String,
 }
 
-/// The entries in their order; of one that stands twice, the last one counts.
+/// Parses a Java properties file into its entries, in order. A repeated name is returned each time,
+/// and its last value is the one that applies.
 ///
-/// Comments begin with `#` or `!`. A name ends at `=`, `:` or a blank. A backslash at the end of a line
-/// joins the next one to it; before another character it stands for that one, or for a control
-/// character. Quotes around a whole value are taken off: Java would keep them, and nobody means them.
+/// Comments begin with `#` or `!`. A name ends at `=`, `:` or whitespace. A backslash at the end of
+/// a line continues the entry on the next line. Elsewhere it escapes a character, or denotes a
+/// control character.
 ///
-/// PEM text needs no backslashes. Java would take each line of a private key for a name, and names are printed.
-pub fn properties(text: &str) -> Vec<Property> {
+/// Unlike Java, this removes quotes around a whole value, because nobody intends them to be part of
+/// it. It also lets PEM text span lines without backslashes. Java would take each line of a private
+/// key for a name, and names appear in messages.
+pub fn properties/*>parse_properties*/(text: &str) -> Vec<Property> {
     let mut lines = (1..).zip(text.lines()).peekable();
-    let mut found = Vec::new();
-    while let Some((line, first)) = lines.next() {
-        let mut whole = first.trim_start().to_owned();
-        let is_comment = whole.starts_with(['#', '!']);
+    let mut entries = Vec::new();
+    while let Some((line, first_line)) = lines.next() {
+        let mut entry = first_line.trim_start().to_owned();
+        let is_comment = entry.starts_with(['#', '!']);
         loop {
-            if ends_open(&whole) && !is_comment {
-                whole.pop();
-                whole += lines.next().map_or("", |(_, next)| next.trim_start());
-            } else if let Some((_, next)) = lines.next_if(|(_, next)| continues_pem(&whole, next)) {
-                whole.push(' ');
-                whole += next.trim();
+            if ends_open(&entry) && !is_comment {
+                entry.pop();
+                entry += lines.next().map_or("", |(_, next)| next.trim_start());
+            } else if let Some((_, next)) = lines.next_if(|(_, next)| continues_pem(&entry, next)) {
+                entry.push(' ');
+                entry += next.trim();
             } else {
                 break;
             }
         }
-        if whole.is_empty() || is_comment {
+        if entry.is_empty() || is_comment {
             continue;
         }
-        let (name, value) = split(&whole);
+        let (name, value) = split(&entry);
         let value = unescape(value);
-        found.push(Property {
+        entries.push(Property {
             line,
             name: unescape(name),
             value: unquote(value.trim()).to_owned(),
         });
     }
-    found
+    entries
 }
 
-/// What Java makes of this text in a file that is saved as UTF-8, because it reads Latin-1.
+/// Reinterprets the UTF-8 bytes of `text` as Latin-1, as Java does when it reads a properties file
+/// that was saved as UTF-8.
 pub fn read_as_latin1(text: &str) -> String {
     text.bytes().map(char::from).collect()
 }
 
+/// Returns whether `line` is PEM text that belongs to `entry`, the part of a property that has been
+/// read so far.
 fn continues_pem(entry: &str, line: &str) -> bool {
     const BEGIN: &str = "-----BEGIN ";
     const END: &str = "-----END ";
@@ -59,6 +66,7 @@ fn continues_pem(entry: &str, line: &str) -> bool {
         .trim()
         .trim_end_matches(['\\', ' '])
         .trim_end_matches("\\n");
+    // A PEM section may follow another section, or start the value of an `ssl.` setting.
     if line.starts_with(BEGIN) {
         let (name, value) = split(entry);
         let is_empty = value.trim_matches([' ', '"', '\'', '\\']).is_empty();
@@ -75,21 +83,23 @@ fn continues_pem(entry: &str, line: &str) -> bool {
     (is_base64 || is_header)
         && entry
             .rfind(BEGIN)
-            .is_some_and(|at| !entry[at..].contains(END))
+            .is_some_and(|begin_position| !entry[begin_position..].contains(END))
 }
 
-/// An odd number of backslashes: the last one is not escaped itself.
-fn ends_open(line: &str) -> bool {
-    let slashes = line.len() - line.trim_end_matches('\\').len();
-    slashes % 2 == 1
+/// Returns whether `line` ends with an unescaped backslash, that is, with an odd number of
+/// backslashes.
+fn ends_open/*>has_line_continuation*/(line: &str) -> bool {
+    let backslash_count = line.len() - line.trim_end_matches('\\').len();
+    backslash_count % 2 == 1
 }
 
-fn split(line: &str) -> (&str, &str) {
+/// Splits an entry into its name and value at the first unescaped `=`, `:` or whitespace.
+fn split/*>split_name_value*/(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
-        let ends = !escaped && (matches!(c, '=' | ':') || c.is_whitespace());
+        let is_separator = !escaped && (matches!(c, '=' | ':') || c.is_whitespace());
         escaped = !escaped && c == '\\';
-        ends
+        is_separator
     });
     let (name, rest) = line.split_at(end.unwrap_or(line.len()));
     let rest = rest.trim_start();
@@ -97,19 +107,20 @@ fn split(line: &str) -> (&str, &str) {
     (name, value)
 }
 
+/// Resolves the backslash escapes of a properties file, including `\uXXXX`.
 fn unescape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
+    let mut unescaped = String::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         if c != '\\' {
-            out.push(c);
+            unescaped.push(c);
             continue;
         }
         match chars.next() {
-            Some('t') => out.push('\t'),
-            Some('n') => out.push('\n'),
-            Some('r') => out.push('\r'),
-            Some('f') => out.push('\u{c}'),
+            Some('t') => unescaped.push('\t'),
+            Some('n') => unescaped.push('\n'),
+            Some('r') => unescaped.push('\r'),
+            Some('f') => unescaped.push('\u{c}'),
             Some('u') => {
                 // A character beyond 16 bits is written as two escapes.
                 let mut units = vec![unit(&mut chars)];
@@ -117,20 +128,23 @@ fn unescape(text: &str) -> String {
                     chars = rest.chars();
                     units.push(unit(&mut chars));
                 }
-                out += &String::from_utf16_lossy(&units);
+                unescaped += &String::from_utf16_lossy(&units);
             }
-            Some(other) => out.push(other),
+            Some(other) => unescaped.push(other),
             None => {}
         }
     }
-    out
+    unescaped
 }
 
-fn unit(chars: &mut std::str::Chars<'_>) -> u16 {
+/// Reads the four hex digits of a `\u` escape. Returns U+FFFD, the replacement character, if they
+/// are invalid.
+fn unit/*>read_utf16_unit*/(chars: &mut std::str::Chars<'_>) -> u16 {
     let digits: String = chars.take(4).collect();
     u16::from_str_radix(&digits, 16).unwrap_or(0xfffd)
 }
 
+/// Removes a pair of quotes around `value`, unless there are more quotes inside.
 fn unquote(value: &str) -> &str {
     let inner = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
     let inner = inner('"').or_else(|| inner('\''));
@@ -146,12 +160,12 @@ mod tests {
     #[test]
     fn entries_as_java_reads_them() {
         let check = |text: &str, expected: &[(usize, &str, &str)]| {
-            let found = properties(text);
-            let found: Vec<_> = found
+            let entries = properties(text);
+            let entries: Vec<_> = entries
                 .iter()
-                .map(|p| (p.line, p.name.as_str(), p.value.as_str()))
+                .map(|entry| (entry.line, entry.name.as_str(), entry.value.as_str()))
                 .collect();
-            assert_eq!(found, expected, "{text:?}");
+            assert_eq!(entries, expected, "{text:?}");
         };
         check("# a\n! b\n\n  c = d \n", &[(4, "c", "d")]);
         check(
@@ -183,8 +197,8 @@ mod tests {
             (format!("#ssl.key={}", continued(" \\\n")), ""),
             (format!("rack=\n{pem}"), "rack-----BEGIN"),
         ] {
-            let found = properties(&format!("{text}\ndata=x"));
-            let names: String = found.into_iter().map(|entry| entry.name).collect();
+            let entries = properties(&format!("{text}\ndata=x"));
+            let names: String = entries.into_iter().map(|entry| entry.name).collect();
             assert_eq!(names, format!("{expected}data"), "{text}");
         }
     }

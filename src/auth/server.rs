@@ -1,4 +1,4 @@
-//! A server's side of a login.
+//! The server's side of a SASL login.
 
 use std::sync::Arc;
 
@@ -13,56 +13,68 @@ use crate::scram::{self, Challenged, ClientFirst, NONCE_BYTES};
 use crate::users::{Account, Identity, Passwords, Users, check_acts_for, check_known, check_name};
 use crate::{bearer, plain};
 
-/// What a listener checks credentials against, beside the stored users.
+/// The configured passwords and the token verifier that a listener uses in addition to the stored
+/// users.
 #[derive(Clone, Default, Debug)]
-pub struct Verifiers {
+pub struct Verifiers/*>CredentialVerifiers*/ {
     pub passwords: Passwords,
-    /// Without one, every token is refused.
+    /// The verifier of bearer tokens. If `None`, every token is refused.
     pub tokens: Option<Arc<TokenVerifier>>,
 }
 
-/// One login. The caller gives it each of the client's tokens.
+/// The server's state machine for one SASL login. The caller passes each message of the client to
+/// [`ServerLogin::step`].
 pub struct ServerLogin {
     state: State,
-    claimed: Option<Principal>,
+    /// The unverified user from the client's first PLAIN or SCRAM message.
+    claimed/*>claimed_principal*/: Option<Principal>,
 }
 
+/// The server's next action in a SASL login.
 #[must_use]
 pub enum ServerStep {
-    /// Send this, and wait for the next token.
+    /// Send this challenge, and wait for the client's next message.
     Challenge(Vec<u8>),
-    /// The check decides. If it passes, send an empty token.
+    /// Run this check, which decides the login. If it passes, send an empty message.
     Check(Check),
-    /// Send this: the client is logged in.
+    /// The client is authenticated. Send this final message.
     Done(Identity, Vec<u8>),
 }
 
-/// The part of a login that takes milliseconds, and so belongs on another thread than a core's.
-pub struct Check(Work);
+/// A pending verification of a password or a token. It takes milliseconds, so it must not run on a
+/// core's thread.
+pub struct Check/*>CredentialCheck*/(Work);
 
-enum Work {
+/// The secret that a [`Check`] verifies, and the data to verify it against.
+enum Work/*>CheckInput*/ {
     Password {
         account: Account,
         password: SecretString,
+        /// Whether the password has already matched a user of the node's configuration.
         is_configured: bool,
     },
     Token {
         verifier: Arc<TokenVerifier>,
         token: SecretString,
-        acts_for: Option<String>,
+        /// The user that the client named beside the token. It must be the token's user.
+        acts_for/*>authorization_id*/: Option<String>,
     },
 }
 
-enum State {
-    Plain,
-    Bearer,
-    Scram(Hash, String),
-    Challenged(Box<Challenged>),
-    Over,
+/// The message that the server expects next in a SASL login.
+enum State/*>ServerLoginState*/ {
+    Plain/*>AwaitingPlain*/,
+    Bearer/*>AwaitingBearer*/,
+    /// Expects SCRAM's client-first message. The string is the server's nonce.
+    Scram/*>AwaitingClientFirst*/(Hash, String),
+    /// Expects SCRAM's client-final message.
+    Challenged/*>AwaitingProof*/(Box<Challenged>),
+    /// Expects no further message.
+    Over/*>Finished*/,
 }
 
 impl ServerLogin {
-    /// Nobody may be able to predict the nonce.
+    /// Starts a login with `mechanism`. The nonce must be unpredictable.
     pub fn new(mechanism: Mechanism, nonce: [u8; NONCE_BYTES]) -> Self {
         let state = match mechanism {
             Mechanism::Plain => State::Plain,
@@ -75,23 +87,24 @@ impl ServerLogin {
         }
     }
 
-    /// Who the client says that it is, for the audit log. Nothing vouches for it.
-    pub fn claimed(&self) -> Option<&Principal> {
+    /// Returns the user that the client claims to be, for the audit log. The claim is not verified.
+    pub fn claimed/*>claimed_principal*/(&self) -> Option<&Principal> {
         self.claimed.as_ref()
     }
 
-    /// Takes microseconds.
+    /// Processes a message of the client, and returns the next action. This takes only
+    /// microseconds.
     ///
     /// # Errors
-    /// The login has failed, and is over.
+    /// If the login has failed. It can't continue after an error.
     pub fn step(
         &mut self,
-        token: &[u8],
+        message_bytes: &[u8],
         users: &dyn Users,
         verifiers: &Verifiers,
     ) -> Result<ServerStep, Error> {
         let state = std::mem::replace(&mut self.state, State::Over);
-        let message = str::from_utf8(token);
+        let message = str::from_utf8(message_bytes);
         let message = message.map_err(|_| Error::malformed("a SASL message is not UTF-8"))?;
         match state {
             State::Plain => {
@@ -100,40 +113,42 @@ impl ServerLogin {
                 Check::password(user, password, users, verifiers).map(ServerStep::Check)
             }
             State::Bearer => {
-                let (acts_for, token) = bearer::parse(message)?;
-                Check::token_for(acts_for, token, verifiers).map(ServerStep::Check)
+                let (authorization_id, token) = bearer::parse(message)?;
+                Check::token_for(authorization_id, token, verifiers).map(ServerStep::Check)
             }
             State::Scram(hash, nonce) => {
-                let first = ClientFirst::parse(message)?;
-                self.claimed = Some(Principal::user(&first.user));
+                let client_first = ClientFirst::parse(message)?;
+                self.claimed = Some(Principal::user(&client_first.user));
                 check_known(users)?;
-                let account = Account::find(users, &first.user, hash);
-                let (challenged, challenge) = first.challenge(account, &nonce);
-                self.state = State::Challenged(Box::new(challenged));
+                let account = Account::find(users, &client_first.user, hash);
+                let (scram_state, challenge) = client_first.challenge(account, &nonce);
+                self.state = State::Challenged(Box::new(scram_state));
                 Ok(ServerStep::Challenge(challenge.into_bytes()))
             }
-            State::Challenged(challenged) => {
-                let (identity, last) = challenged.verify(message)?;
-                Ok(ServerStep::Done(identity, last.into_bytes()))
+            State::Challenged(scram_state) => {
+                let (identity, server_final) = scram_state.verify(message)?;
+                Ok(ServerStep::Done(identity, server_final.into_bytes()))
             }
-            State::Over => Err(Error::malformed("the login is over")),
+            State::Over => Err(Error::malformed("the login has already ended")),
         }
     }
 }
 
 impl Check {
-    /// Of a password in the clear, against the configured and the stored users.
+    /// Prepares the check of a cleartext password against the configured and the stored users.
     ///
     /// # Errors
-    /// Nobody can have this name, or the password is empty. `Unavailable` while the users are not known.
-    pub fn password(
+    /// `Malformed` if the username is invalid or the password is empty. `Unavailable` while the
+    /// stored users are not known.
+    pub fn password/*>for_password*/(
         user: &str,
         password: SecretString,
         users: &dyn Users,
         verifiers: &Verifiers,
     ) -> Result<Self, Error> {
         check_name(user)?;
-        // A template whose variable is not set leaves `user_NAME=""`.
+        // A configuration template with an unset variable leaves `user_NAME=""`, which must not
+        // allow a login.
         if password.expose_secret().is_empty() {
             return Err(Error::malformed("the password is empty"));
         }
@@ -148,14 +163,18 @@ impl Check {
         }))
     }
 
+    /// Prepares the check of a bearer token.
+    ///
     /// # Errors
-    /// There is no key set to check it against.
-    pub fn token(token: SecretString, verifiers: &Verifiers) -> Result<Self, Error> {
+    /// If the listener has no token verifier.
+    pub fn token/*>for_token*/(token: SecretString, verifiers: &Verifiers) -> Result<Self, Error> {
         Self::token_for(None, token, verifiers)
     }
 
-    fn token_for(
-        acts_for: Option<String>,
+    /// Prepares the check of a bearer token whose user must match `authorization_id`, if there is
+    /// one.
+    fn token_for/*>for_token_with_authorization_id*/(
+        authorization_id: Option<String>,
         token: SecretString,
         verifiers: &Verifiers,
     ) -> Result<Self, Error> {
@@ -164,12 +183,15 @@ impl Check {
         Ok(Self(Work::Token {
             verifier,
             token,
-            acts_for,
+            acts_for: authorization_id,
         }))
     }
 
+    /// Verifies the password or the token, and returns the authenticated user.
+    ///
     /// # Errors
-    /// `Refused` or `Malformed`; `Unavailable` while the key set has not been loaded.
+    /// `Refused` or `Malformed` if the credentials are invalid. `Unavailable` until the key set is
+    /// loaded.
     pub fn run(self, now: TimestampMs) -> Result<Identity, Error> {
         match self.0 {
             Work::Password {
@@ -189,10 +211,10 @@ impl Check {
             Work::Token {
                 verifier,
                 token,
-                acts_for,
+                acts_for: authorization_id,
             } => {
                 let identity = verifier.verify(token.expose_secret(), now)?;
-                check_acts_for(acts_for.as_deref(), identity.principal.name())?;
+                check_acts_for(authorization_id.as_deref(), identity.principal.name())?;
                 Ok(identity)
             }
         }

@@ -1,4 +1,4 @@
-//! For tests: an identity provider.
+//! A fake identity provider for tests.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use crate::jwt::{TokenRules, TokenVerifier};
 use crate::key_set::KeySet;
 
-/// Signs tokens with an Ed25519 key that anybody can compute.
+/// An issuer of JWTs for tests. Its Ed25519 key is predictable.
 pub struct TestIssuer {
-    id: String,
+    id/*>key_id*/: String,
     key: Ed25519KeyPair,
 }
 
@@ -21,7 +21,7 @@ impl TestIssuer {
     pub const ISSUER: &str = "https://issuer.test";
     pub const AUDIENCE: &str = "corelog";
 
-    /// The seed decides the key and its id.
+    /// Creates an issuer whose key and key id are derived from `seed`.
     pub fn new(seed: u8) -> Self {
         Self {
             id: format!("key-{seed}"),
@@ -29,13 +29,13 @@ impl TestIssuer {
         }
     }
 
-    /// As JSON.
-    pub fn key_set(&self) -> String {
-        let x = URL_SAFE_NO_PAD.encode(self.key.public_key());
-        json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": self.id, "x": x}]}).to_string()
+    /// Returns the issuer's public key as a JSON Web Key Set.
+    pub fn key_set/*>key_set_json*/(&self) -> String {
+        let public_key = URL_SAFE_NO_PAD.encode(self.key.public_key());
+        json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": self.id, "x": public_key}]}).to_string()
     }
 
-    /// What its tokens say, without any clock skew.
+    /// Returns rules that accept this issuer's tokens, with no tolerance for clock skew.
     pub fn rules() -> TokenRules {
         TokenRules {
             issuer: Self::ISSUER.into(),
@@ -45,12 +45,14 @@ impl TestIssuer {
         }
     }
 
+    /// Returns a verifier with this issuer's rules and key.
     pub fn verifier(&self) -> TokenVerifier {
         let verifier = TokenVerifier::new(Self::rules());
-        verifier.set_keys(KeySet::parse(self.key_set().as_bytes()).expect("it has a key"));
+        verifier.set_keys(KeySet::parse(self.key_set().as_bytes()).expect("the key set has a signing key"));
         verifier
     }
 
+    /// Issues a JWT for `user`. `expires` is rounded down to seconds.
     pub fn token(&self, user: &str, expires: TimestampMs) -> String {
         let seconds = expires.0 / 1000;
         let claims =
@@ -58,6 +60,7 @@ impl TestIssuer {
         self.sign(&json!({"alg": "EdDSA", "kid": self.id}), &claims)
     }
 
+    /// Returns a signed JWT with any header and claims.
     pub(crate) fn sign(&self, header: &Value, claims: &Value) -> String {
         let parts = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
         let message = parts.join(".");

@@ -1,4 +1,4 @@
-//! Where a client gets its bearer token: the client credentials grant of OAuth (RFC 6749, section 4.4).
+//! Fetches a client's bearer token with OAuth's client credentials grant (RFC 6749, section 4.4).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,42 +14,49 @@ use tokio_rustls::rustls::ClientConfig;
 use crate::error::Error;
 use crate::fetch::{Place, Url};
 
+/// The longest OAuth error code that an error message quotes.
+const ERROR_CODE_BYTES_MAX: usize = 63;
+
+/// An OAuth token endpoint, with the client credentials to present there.
 #[derive(Clone, Debug)]
 pub struct TokenEndpoint {
-    /// A file holds the token itself.
+    /// The endpoint's URL, or a file that contains the token itself.
     pub url: Url,
     pub client_id: String,
     pub client_secret: SecretString,
     pub scope: Option<String>,
-    /// Id, secret and scope are URL-encoded first (RFC 6749, section 2.3.1). Kafka's clients don't do so by default.
-    pub urlencodes: bool,
-    /// Without it, the host's certificate authorities are trusted.
+    /// Whether the id, secret and scope are URL-encoded (RFC 6749, section 2.3.1). By default,
+    /// Kafka's clients don't encode them.
+    pub urlencodes/*>url_encodes_credentials*/: bool,
+    /// The TLS configuration for HTTPS. If `None`, the host's certificate authorities are trusted.
     pub tls: Option<Arc<ClientConfig>>,
 }
 
+/// An OAuth access token from a [`TokenEndpoint`].
 #[derive(Clone, Debug)]
-pub struct Token {
+pub struct Token/*>AccessToken*/ {
     pub value: SecretString,
-    /// From the fetch on; none if the endpoint doesn't say.
+    /// How long the token is valid after it was fetched, if the endpoint reports that.
     pub lifetime: Option<Duration>,
 }
 
 impl TokenEndpoint {
-    /// Asks at each call.
+    /// Requests a new token. Nothing is cached.
     ///
     /// # Errors
-    /// `Refused` if the endpoint doesn't accept the client; `Malformed` if it sends no token; `Unavailable`.
+    /// `Refused` if the endpoint rejects the client. `Malformed` if the response has no token.
+    /// `Unavailable` if the endpoint can't be reached, or responds with 429 or a server error.
     pub async fn fetch(&self) -> Result<Token, Error> {
         let url = &self.url;
-        let Place::Web(web) = &url.0 else {
+        let Place::Web(endpoint) = &url.0 else {
             let bytes = url.get(None).await?;
             return self.token(str::from_utf8(&bytes).ok(), None);
         };
-        let pair = [self.client_id.as_str(), self.client_secret.expose_secret()];
-        let pair = pair.map(|text| self.encoded(text)).join(":");
+        let credentials = [self.client_id.as_str(), self.client_secret.expose_secret()];
+        let credentials = credentials.map(|text| self.encoded(text)).join(":");
         let request = Request::builder()
             .method(Method::POST)
-            .header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(pair)))
+            .header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)))
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let scope = self
@@ -58,34 +65,35 @@ impl TokenEndpoint {
             .map(|scope| format!("&scope={}", self.encoded(scope).replace(' ', "%20")));
         let form = format!("grant_type=client_credentials{}", scope.unwrap_or_default());
         let (status, body) = url
-            .in_time(web.send(request, form.into(), self.tls.clone()))
+            .in_time(endpoint.send(request, form.into(), self.tls.clone()))
             .await?;
-        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let response: Value = serde_json::from_slice(&body).unwrap_or_default();
         if matches!(status, StatusCode::OK | StatusCode::CREATED) {
-            let seconds = &answer["expires_in"];
+            let seconds = &response["expires_in"];
             let seconds = seconds.as_u64().or_else(|| seconds.as_str()?.parse().ok());
             return self.token(
-                answer["access_token"]
+                response["access_token"]
                     .as_str()
-                    .or(answer["id_token"].as_str()),
+                    .or(response["id_token"].as_str()),
                 seconds.map(Duration::from_secs),
             );
         }
-        // Only the error's code is repeated: its description may quote the secret.
+        // Quote only the error code, because the error's description may contain the secret.
         let is_code = |code: &&str| {
-            code.len() < 64 && code.chars().all(|c| c.is_ascii_lowercase() || c == '_')
+            code.len() <= ERROR_CODE_BYTES_MAX && code.chars().all(|c| c.is_ascii_lowercase() || c == '_')
         };
-        let code = answer["error"].as_str().filter(is_code);
+        let code = response["error"].as_str().filter(is_code);
         let code = code.map_or(String::new(), |code| format!(" ({code})"));
-        let text = format!("{url} gave no token: it answered {status}{code}");
+        let message = format!("{url} returned no token: it responded with {status}{code}");
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            Err(Error::unavailable(text))
+            Err(Error::unavailable(message))
         } else {
-            Err(Error::refused(text))
+            Err(Error::refused(message))
         }
     }
 
-    fn encoded(&self, text: &str) -> String {
+    /// Trims `text`, and URL-encodes it if the endpoint is configured for that.
+    fn encoded/*>encode_parameter*/(&self, text: &str) -> String {
         let encode = |byte: u8| match byte {
             b' ' => "+".to_owned(),
             _ if byte.is_ascii_alphanumeric() || b"-._*".contains(&byte) => {
@@ -100,11 +108,12 @@ impl TokenEndpoint {
         }
     }
 
-    fn token(&self, text: Option<&str>, lifetime: Option<Duration>) -> Result<Token, Error> {
+    /// Turns `text` into a token. Fails if it is missing, empty, or not printable ASCII.
+    fn token/*>parse_token*/(&self, text: Option<&str>, lifetime: Option<Duration>) -> Result<Token, Error> {
         let text = text.unwrap_or_default().trim();
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Error::malformed(format!(
-                "{} gave no access token",
+                "{} returned no access token",
                 self.url
             )));
         }

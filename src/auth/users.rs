@@ -1,4 +1,5 @@
-//! Whom a server knows, and what it pretends to know of everybody else.
+//! Looks up users, and makes decoy credentials so that a login doesn't reveal whether a user
+//! exists.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,68 +11,79 @@ use crate::credential::{Credential, Hash, ITERATIONS_MIN, SALT_BYTES, is_same};
 use crate::error::{Error, ErrorKind};
 use crate::properties::read_as_latin1;
 
-/// A longer name is nobody's, and would only fill the logs.
+/// The length limit of a username. No user has a longer name, and it would only fill the logs.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// The stored users.
-pub trait Users {
-    /// False while the first user may be on its way.
+/// Read access to the SCRAM credentials that the cluster stores.
+pub trait Users/*>UserStore*/ {
+    /// Returns whether the set of users is known. False while the cluster may still be creating its
+    /// first user.
     fn are_known(&self) -> bool;
 
+    /// Returns the credential of the user `name` for `hash`, if there is one.
     fn credential(&self, name: &str, hash: Hash) -> Option<Credential>;
 
-    /// Of the user's credential that was set last.
-    fn newest(&self, name: &str) -> Option<Hash>;
+    /// Returns the hash function of the user's most recently set credential.
+    fn newest/*>newest_hash*/(&self, name: &str) -> Option<Hash>;
 
-    /// Any user's credential, but the same at each call. An unknown user gets its iterations and its kind of salt.
-    fn example(&self, hash: Hash) -> Option<Credential>;
+    /// Returns the credential of an arbitrary user, the same one at each call. Decoys for unknown
+    /// users copy its iteration count and the form of its salt.
+    fn example/*>decoy_template*/(&self, hash: Hash) -> Option<Credential>;
 
-    /// Bytes that all nodes share and that a client can't know before its login. An unknown user's salt comes from
-    /// them, so it is the same at each try and on each node, as a real one is.
+    /// Returns the key from which the salts of unknown users are derived.
+    ///
+    /// All nodes share it, and a client can't know it before its login. So a decoy's salt is the
+    /// same at each attempt and on each node, like a real salt.
     fn decoy_key(&self) -> [u8; 16];
 }
 
-/// Who has logged in.
+/// The result of a successful login: the principal, and the conditions under which the login stays
+/// valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Identity {
+pub struct Identity/*>AuthenticatedUser*/ {
     pub principal: Principal,
-    /// When the token ends; none for a password.
+    /// The time at which the bearer token expires. `None` for a login with a password.
     pub expires: Option<TimestampMs>,
     /// The stored credential that the password matched.
     pub(crate) credential: Option<(Hash, Credential)>,
-    /// The password came in the clear, so it holds only while that credential is the newest.
+    /// Whether a stored user sent the password in cleartext. Such a login is valid only while the
+    /// matched credential is the user's newest.
     pub is_cleartext: bool,
 }
 
-/// Users of the node's own configuration, for PLAIN: `user_NAME="…"` in a JAAS line. Only digests are kept.
+/// The PLAIN users of the node's configuration: `user_NAME="…"` in a JAAS line.
+///
+/// Only two digests are kept per user: of the password as written, and as Java reads it.
 #[derive(Clone, Default)]
-pub struct Passwords(BTreeMap<String, [Vec<u8>; 2]>);
+pub struct Passwords/*>ConfiguredPasswords*/(BTreeMap<String, [Vec<u8>; 2]>);
 
-/// A user's credential, or a decoy that no password matches and that takes as long to check.
-pub(crate) struct Account {
+/// The credential that a login is checked against. For an unknown user it is a decoy, which matches
+/// no password and takes as long to check.
+pub(crate) struct Account/*>UserAccount*/ {
     pub(crate) name: String,
     pub(crate) hash: Hash,
     pub(crate) credential: Credential,
+    /// Whether the credential belongs to a stored user, and is not a decoy.
     is_real: bool,
 }
 
 impl Identity {
-    /// Whether the user has been deleted since the login, or has got another password.
+    /// Returns whether the user was deleted, or the password was changed, since the login.
     pub fn is_revoked(&self, users: &dyn Users) -> bool {
-        self.credential.as_ref().is_some_and(|(hash, then)| {
+        self.credential.as_ref().is_some_and(|(hash, login_credential)| {
             let name = self.principal.name();
-            users.credential(name, *hash).as_ref() != Some(then)
+            users.credential(name, *hash).as_ref() != Some(login_credential)
                 || self.is_cleartext && users.newest(name) != Some(*hash)
         })
     }
 
-    /// Of the stored credential that the password matched.
-    pub fn hash(&self) -> Option<Hash> {
+    /// Returns the hash function of the stored credential that the password matched, if any.
+    pub fn hash/*>credential_hash*/(&self) -> Option<Hash> {
         self.credential.as_ref().map(|(hash, _)| *hash)
     }
 
-    /// Of somebody who is not among the stored users.
-    pub(crate) fn unstored(name: &str, expires: Option<TimestampMs>) -> Self {
+    /// Creates the login result for a user from a token or from the node's configuration.
+    pub(crate) fn unstored/*>without_stored_credential*/(name: &str, expires: Option<TimestampMs>) -> Self {
         Self {
             principal: Principal::user(name),
             expires,
@@ -82,22 +94,26 @@ impl Identity {
 }
 
 impl Passwords {
-    /// A Java client that has the same bytes in its own file sends another password beyond ASCII. Both pass.
+    /// Adds a user, or replaces the user's password.
+    ///
+    /// A Java client reads its properties as Latin-1, so it sends a non-ASCII password differently.
+    /// Both forms are accepted.
     pub fn insert(&mut self, name: &str, password: &SecretString) {
-        let of_java = read_as_latin1(password.expose_secret()).into();
+        let as_latin1 = read_as_latin1(password.expose_secret()).into();
         self.0
-            .insert(name.to_owned(), [password, &of_java].map(digest));
+            .insert(name.to_owned(), [password, &as_latin1].map(digest));
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn has(&self, name: &str, password: &SecretString) -> bool {
-        let given = digest(password);
+    /// Returns whether `password` is the configured password of the user `name`.
+    pub(crate) fn has/*>matches*/(&self, name: &str, password: &SecretString) -> bool {
+        let presented = digest(password);
         self.0
             .get(name)
-            .is_some_and(|[written, of_java]| is_same(written, &given) | is_same(of_java, &given))
+            .is_some_and(|[as_written, as_latin1]| is_same(as_written, &presented) | is_same(as_latin1, &presented))
     }
 }
 
@@ -107,12 +123,14 @@ impl fmt::Debug for Passwords {
     }
 }
 
-fn digest(password: &SecretString) -> Vec<u8> {
+/// Returns the unsalted SHA-256 of a password.
+fn digest/*>password_digest*/(password: &SecretString) -> Vec<u8> {
     let digest = Hash::Sha256.digest(password.expose_secret().as_bytes());
     digest.as_ref().to_vec()
 }
 
 impl Account {
+    /// Looks up the user's credential for `hash`, and substitutes a decoy if there is none.
     pub(crate) fn find(users: &dyn Users, name: &str, hash: Hash) -> Self {
         // The decoy is made for real users too, so that both take the same time.
         let decoy = decoy(users, name, hash);
@@ -125,22 +143,24 @@ impl Account {
         }
     }
 
-    /// For a password that comes in the clear. An older credential may be of an older password.
+    /// Looks up the user's newest credential, or a decoy, for the check of a cleartext password. An
+    /// older credential may belong to an older password.
     pub(crate) fn find_newest(users: &dyn Users, name: &str) -> Self {
-        let [short, long] = Hash::ALL.map(|hash| Self::find(users, name, hash));
-        let has_short = users.example(Hash::Sha256).is_some();
+        let [sha256_account, sha512_account] = Hash::ALL.map(|hash| Self::find(users, name, hash));
+        let is_sha256_in_use = users.example(Hash::Sha256).is_some();
         if users
             .newest(name)
-            .map_or(has_short, |hash| hash == Hash::Sha256)
+            .map_or(is_sha256_in_use, |hash| hash == Hash::Sha256)
         {
-            short
+            sha256_account
         } else {
-            long
+            sha512_account
         }
     }
 
-    /// The outcome of a check of the password.
-    pub(crate) fn admit(self, is_proven: bool) -> Result<Identity, Error> {
+    /// Completes a login: returns the user if the password was proven and the account is not a
+    /// decoy.
+    pub(crate) fn admit/*>authenticate*/(self, is_proven: bool) -> Result<Identity, Error> {
         if !(is_proven & self.is_real) {
             return Err(Error::wrong_password());
         }
@@ -153,20 +173,22 @@ impl Account {
     }
 }
 
-fn decoy(users: &dyn Users, name: &str, hash: Hash) -> Credential {
+/// Makes a deterministic fake credential for `name` that looks like a real one and matches no
+/// password.
+fn decoy/*>decoy_credential*/(users: &dyn Users, name: &str, hash: Hash) -> Credential {
     const BASE_36: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-    let example = users.example(hash);
-    // Where a real user has one salt for both mechanisms, an unknown one has too.
-    let [short, long] = Hash::ALL.map(|hash| users.example(hash).map(|real| real.salt));
-    let seeded = if short == long { Hash::Sha256 } else { hash };
-    let seed = [&seeded.number().to_be_bytes(), name.as_bytes()].concat();
+    let template = users.example(hash);
+    // If real users have the same salt for both mechanisms, the decoy must have too.
+    let [sha256_salt, sha512_salt] = Hash::ALL.map(|hash| users.example(hash).map(|real| real.salt));
+    let seed_hash = if sha256_salt == sha512_salt { Hash::Sha256 } else { hash };
+    let seed = [&seed_hash.number().to_be_bytes(), name.as_bytes()].concat();
     let mut salt = Hash::Sha512
         .hmac(&users.decoy_key(), &seed)
         .as_ref()
         .to_vec();
-    salt.truncate(example.as_ref().map_or(SALT_BYTES, |real| real.salt.len()));
-    // Kafka's tools make salts of digits and small letters.
-    if example
+    salt.truncate(template.as_ref().map_or(SALT_BYTES, |real| real.salt.len()));
+    // Kafka's tools generate salts of digits and lowercase letters.
+    if template
         .as_ref()
         .is_some_and(|real| real.salt.iter().all(|byte| BASE_36.contains(byte)))
     {
@@ -175,23 +197,25 @@ fn decoy(users: &dyn Users, name: &str, hash: Hash) -> Credential {
         }
     }
     Credential {
-        iterations: example.map_or(ITERATIONS_MIN, |real| real.iterations),
+        iterations: template.map_or(ITERATIONS_MIN, |real| real.iterations),
         salt,
         stored_key: vec![0; hash.bytes()],
         server_key: vec![0; hash.bytes()],
     }
 }
 
-/// Clients take a refusal for final, so there is none while the right password could get one.
-pub(crate) fn check_known(users: &dyn Users) -> Result<(), Error> {
-    let why = "the cluster's users are not known yet, because not all of its nodes have started";
+/// Fails with `Unavailable` while the stored users are not known. Clients treat a refusal as final,
+/// so a password that may be correct must not be refused.
+pub(crate) fn check_known/*>check_users_known*/(users: &dyn Users) -> Result<(), Error> {
+    let message = "the cluster's users are not known yet, because not all of its nodes have started";
     users
         .are_known()
         .then_some(())
-        .ok_or_else(|| Error::new(ErrorKind::Unavailable, why))
+        .ok_or_else(|| Error::new(ErrorKind::Unavailable, message))
 }
 
-pub(crate) fn check_name(name: &str) -> Result<(), Error> {
+/// Checks that a username is neither empty nor longer than [`NAME_BYTES_MAX`].
+pub(crate) fn check_name/*>check_username*/(name: &str) -> Result<(), Error> {
     match name.len() {
         1..=NAME_BYTES_MAX => Ok(()),
         _ => Err(Error::malformed(format!(
@@ -200,9 +224,10 @@ pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     }
 }
 
-/// A client may name whom it acts for (the authorization id), but only itself.
-pub(crate) fn check_acts_for(acts_for: Option<&str>, name: &str) -> Result<(), Error> {
-    if acts_for.is_none_or(|other| other == name) {
+/// Checks that the SASL authorization id is absent or equals the username. A client may not act for
+/// another user.
+pub(crate) fn check_acts_for/*>check_authorization_id*/(authorization_id: Option<&str>, name: &str) -> Result<(), Error> {
+    if authorization_id.is_none_or(|id| id == name) {
         Ok(())
     } else {
         Err(Error::refused(

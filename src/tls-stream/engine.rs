@@ -1,8 +1,9 @@
-//! One connection's state in rustls, behind its unbuffered interface. No I/O happens here.
+//! Drives the unbuffered interface of rustls for one connection. No I/O happens here.
 //!
-//! rustls gets one whole record at a time. It remembers positions in its input while a handshake message spans
-//! records, and must then see the same input in every call, also in one that only encrypts. The buffer of the socket
-//! can't be that input, because the kernel has it during a receive. So such records wait in `held`.
+//! rustls gets one complete record at a time. While a handshake message spans records, rustls
+//! remembers positions in its input. It must then see the same input in every call, even in one
+//! that only encrypts. The socket's buffer can't be that input, because the kernel owns it during a
+//! receive. So such records are copied to `partial_handshake`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,59 +16,72 @@ use rustls::unbuffered::{
 };
 use rustls::{CommonState, Error, InvalidMessage};
 
+/// The size of a TLS record's header: content type, version and length.
 const HEADER_BYTES: usize = 5;
+/// The most plaintext that one TLS record carries.
 const PLAIN_RECORD_BYTES_MAX: usize = 16 << 10;
-/// With the header. RFC 5246, section 6.2.3.
+/// The largest encrypted TLS record, including its header. RFC 5246, section 6.2.3, allows
+/// encryption to add 2,048 bytes.
 pub(crate) const RECORD_BYTES_MAX: usize = HEADER_BYTES + PLAIN_RECORD_BYTES_MAX + 2048;
-/// What our ciphers add to a record at most: the header, a nonce and a tag.
-const OVERHEAD_BYTES: usize = HEADER_BYTES + 8 + 16;
-/// Twice the largest handshake message that rustls takes.
-const HELD_BYTES_MAX: usize = 128 << 10;
-/// Plain bytes that are encrypted for one send. They stay in the CPU's cache until the kernel has them.
-const PIECE_BYTES_MAX: usize = 8 * PLAIN_RECORD_BYTES_MAX;
+/// The most bytes that the enabled ciphers add to a record: the header, an 8-byte nonce and a
+/// 16-byte tag.
+const OVERHEAD_BYTES/*>RECORD_OVERHEAD_BYTES_MAX*/: usize = HEADER_BYTES + 8 + 16;
+/// The limit on buffered records of an incomplete handshake message. It is twice the largest
+/// message that rustls accepts.
+const HELD_BYTES_MAX/*>PARTIAL_HANDSHAKE_BYTES_MAX*/: usize = 128 << 10;
+/// The most plaintext that is encrypted for one send. This much stays in the CPU's cache until the
+/// kernel has copied it.
+const PIECE_BYTES_MAX/*>SEND_CHUNK_BYTES_MAX*/: usize = 8 * PLAIN_RECORD_BYTES_MAX;
+/// The plaintext size of a TLS alert: its level and its description.
+const ALERT_BYTES: usize = 2;
 
-pub(crate) enum Side {
+/// The client's or the server's end of an unbuffered rustls connection.
+pub(crate) enum Side/*>RustlsConnection*/ {
     Client(UnbufferedClientConnection),
     Server(UnbufferedServerConnection),
 }
 
-pub(crate) struct Engine {
-    side: Side,
-    /// Records of a handshake message that is not complete.
-    held: Vec<u8>,
+/// Runs the handshake of one TLS connection, and encrypts and decrypts its records, without I/O.
+pub(crate) struct Engine/*>TlsEngine*/ {
+    side/*>connection*/: Side,
+    /// The received records of a handshake message that is still incomplete.
+    held/*>partial_handshake*/: Vec<u8>,
     buffers: Buffers,
-    /// rustls must not be given input after an error.
+    /// The first error of the connection. rustls must get no more input after it.
     failure: Option<Error>,
 }
 
+/// The output of rustls that the stream has not consumed yet.
 #[derive(Default)]
-struct Buffers {
-    /// Decrypted bytes that no receiver had room for: one record at most.
-    plain: BytesMut,
-    /// Records for the next send.
+struct Buffers/*>EngineOutput*/ {
+    /// Decrypted bytes that did not fit into the caller's buffer. At most one record.
+    plain/*>unread_plaintext*/: BytesMut,
+    /// The encoded TLS records for the next send.
     outgoing: Vec<u8>,
-    /// The other side has said that it sends no more.
-    is_closed: bool,
+    /// Whether the peer has sent `close_notify`.
+    is_closed/*>is_peer_closed*/: bool,
 }
 
-/// What is to be written once rustls has taken its input.
+/// The output to encrypt once rustls has processed its input.
 #[derive(Clone, Copy)]
-enum Write<'a> {
+enum Write/*>PendingWrite*/<'a> {
     Nothing,
+    /// Application data in plaintext.
     Data(&'a [u8]),
-    Close,
+    Close/*>CloseNotify*/,
 }
 
 impl Engine {
-    pub(crate) fn new(side: Side) -> Box<Self> {
+    pub(crate) fn new(connection: Side) -> Box<Self> {
         Box::new(Self {
-            side,
+            side: connection,
             held: Vec::new(),
             buffers: Buffers::default(),
             failure: None,
         })
     }
 
+    /// Returns the rustls state that clients and servers have in common.
     pub(crate) fn state(&self) -> &CommonState {
         match &self.side {
             Side::Client(connection) => connection,
@@ -75,64 +89,73 @@ impl Engine {
         }
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
+    /// Returns whether the peer has sent `close_notify`.
+    pub(crate) fn is_closed/*>is_peer_closed*/(&self) -> bool {
         self.buffers.is_closed
     }
 
+    /// Checks that the connection has not failed.
+    ///
     /// # Errors
-    /// The first failure of this connection.
-    pub(crate) fn check(&self) -> io::Result<()> {
-        self.failure.clone().map_or(Ok(()), |why| Err(invalid(why)))
+    /// `InvalidData` with the connection's first error.
+    pub(crate) fn check/*>check_failure*/(&self) -> io::Result<()> {
+        self.failure.clone().map_or(Ok(()), |error| Err(invalid(error)))
     }
 
+    /// Removes and returns the TLS records that are ready to be sent.
     pub(crate) fn take_outgoing(&mut self) -> Bytes {
         std::mem::take(&mut self.buffers.outgoing).into()
     }
 
-    /// Takes records from `raw` until the handshake is over. After a failure, the alert is among the outgoing records.
-    pub(crate) fn shake(&mut self, raw: &mut BytesMut) {
-        let mut no_room = BytesMut::new();
-        self.run(None, &mut no_room, Write::Nothing);
-        while self.state().is_handshaking() && self.take_record(raw, &mut no_room) {}
+    /// Processes the complete records in `incoming`, and stops when the handshake ends. After a
+    /// failure, rustls's alert is among the outgoing records.
+    pub(crate) fn shake/*>advance_handshake*/(&mut self, incoming: &mut BytesMut) {
+        let mut no_plaintext = BytesMut::new();
+        // Run once without input, so that a client emits its ClientHello.
+        self.run(None, &mut no_plaintext, Write::Nothing);
+        while self.state().is_handshaking() && self.take_record(incoming, &mut no_plaintext) {}
     }
 
-    /// Decrypts records from `raw`, and appends to `into` up to its capacity.
-    pub(crate) fn open(&mut self, raw: &mut BytesMut, into: &mut BytesMut) {
-        let plain = &mut self.buffers.plain;
-        if !plain.is_empty() {
-            let count = plain.len().min(room(into));
-            into.extend_from_slice(&plain[..count]);
-            plain.advance(count);
+    /// Decrypts records from `incoming`, and appends to `plaintext` up to its capacity. The excess
+    /// is kept for the next call.
+    pub(crate) fn open/*>decrypt*/(&mut self, incoming: &mut BytesMut, plaintext: &mut BytesMut) {
+        let unread = &mut self.buffers.plain;
+        if !unread.is_empty() {
+            let count = unread.len().min(room(plaintext));
+            plaintext.extend_from_slice(&unread[..count]);
+            unread.advance(count);
         }
-        while room(into) > 0 && self.take_record(raw, into) {}
+        while room(plaintext) > 0 && self.take_record(incoming, plaintext) {}
     }
 
-    /// Encrypts the next piece of `parts` into full records, however small the parts are. No part is empty.
-    pub(crate) fn seal(&mut self, parts: &mut VecDeque<Bytes>) {
-        let mut left = 0;
+    /// Removes up to [`PIECE_BYTES_MAX`] from the front of `parts`, and encrypts it into outgoing
+    /// records. Small parts are coalesced into full records. No part may be empty.
+    pub(crate) fn seal/*>encrypt_chunk*/(&mut self, parts: &mut VecDeque<Bytes>) {
+        let mut remaining_bytes = 0;
         for part in parts.iter() {
-            left = PIECE_BYTES_MAX.min(left + part.len());
-            if left == PIECE_BYTES_MAX {
+            remaining_bytes = PIECE_BYTES_MAX.min(remaining_bytes + part.len());
+            if remaining_bytes == PIECE_BYTES_MAX {
                 break;
             }
         }
-        self.buffers.outgoing.reserve(sealed_bytes_max(left));
-        let mut gathered = Vec::new();
-        let mut no_room = BytesMut::new();
-        while let Some(part) = parts.front_mut().filter(|_| left > 0) {
-            let record_bytes = (gathered.len() + left).min(PLAIN_RECORD_BYTES_MAX);
-            let count = part.len().min(record_bytes - gathered.len());
+        self.buffers.outgoing.reserve(sealed_bytes_max(remaining_bytes));
+        let mut coalesced = Vec::new();
+        let mut no_plaintext = BytesMut::new();
+        while let Some(part) = parts.front_mut().filter(|_| remaining_bytes > 0) {
+            let record_bytes = (coalesced.len() + remaining_bytes).min(PLAIN_RECORD_BYTES_MAX);
+            let count = part.len().min(record_bytes - coalesced.len());
+            // A part that fills the record by itself needs no copy.
             if count == record_bytes {
-                self.run(None, &mut no_room, Write::Data(&part[..count]));
+                self.run(None, &mut no_plaintext, Write::Data(&part[..count]));
             } else {
-                gathered.reserve_exact(record_bytes - gathered.len());
-                gathered.extend_from_slice(&part[..count]);
+                coalesced.reserve_exact(record_bytes - coalesced.len());
+                coalesced.extend_from_slice(&part[..count]);
             }
-            if gathered.len() == record_bytes {
-                self.run(None, &mut no_room, Write::Data(&gathered));
-                gathered.clear();
+            if coalesced.len() == record_bytes {
+                self.run(None, &mut no_plaintext, Write::Data(&coalesced));
+                coalesced.clear();
             }
-            left -= count;
+            remaining_bytes -= count;
             part.advance(count);
             if part.is_empty() {
                 parts.pop_front();
@@ -140,140 +163,151 @@ impl Engine {
         }
     }
 
-    /// Puts `close_notify` among the outgoing records.
-    pub(crate) fn seal_close(&mut self) {
+    /// Appends a `close_notify` alert to the outgoing records.
+    pub(crate) fn seal_close/*>queue_close_notify*/(&mut self) {
         self.run(None, &mut BytesMut::new(), Write::Close);
     }
 
-    /// False if there is no whole record, or the connection has ended.
-    fn take_record(&mut self, raw: &mut BytesMut, into: &mut BytesMut) -> bool {
+    /// Removes the first record from `incoming`, and passes it to rustls. Returns false if there is
+    /// no complete record, or the connection has failed or closed.
+    fn take_record/*>process_next_record*/(&mut self, incoming: &mut BytesMut, plaintext: &mut BytesMut) -> bool {
         if self.failure.is_some() || self.buffers.is_closed {
             return false;
         }
-        match record_bytes(raw) {
+        match record_bytes(incoming) {
             Ok(Some(bytes)) => {
-                self.run(Some(&mut raw[..bytes]), into, Write::Nothing);
-                raw.advance(bytes);
+                self.run(Some(&mut incoming[..bytes]), plaintext, Write::Nothing);
+                incoming.advance(bytes);
                 return true;
             }
             Ok(None) => {}
-            Err(why) => self.failure = Some(why),
+            Err(error) => self.failure = Some(error),
         }
         false
     }
 
-    fn run(&mut self, record: Option<&mut [u8]>, into: &mut BytesMut, write: Write<'_>) {
+    /// Passes `record` to rustls after any buffered handshake records, and then performs `write`.
+    /// An error is stored as the connection's failure.
+    fn run/*>process*/(&mut self, record: Option<&mut [u8]>, plaintext: &mut BytesMut, write: Write<'_>) {
         if self.failure.is_some() {
             return;
         }
-        let mut held = std::mem::take(&mut self.held);
-        let done = match record {
-            Some(record) if held.is_empty() => {
-                let taken = self.drive(record, into, write);
-                taken.map(|taken| held.extend_from_slice(&record[taken..]))
+        let mut buffered = std::mem::take(&mut self.held);
+        let result = match record {
+            // Usually nothing is buffered, and the record is processed in place.
+            Some(record) if buffered.is_empty() => {
+                let consumed = self.drive(record, plaintext, write);
+                consumed.map(|consumed| buffered.extend_from_slice(&record[consumed..]))
             }
             _ => {
-                held.extend_from_slice(record.unwrap_or_default());
-                let taken = self.drive(&mut held, into, write);
-                taken.map(|taken| drop(held.drain(..taken)))
+                buffered.extend_from_slice(record.unwrap_or_default());
+                let consumed = self.drive(&mut buffered, plaintext, write);
+                consumed.map(|consumed| drop(buffered.drain(..consumed)))
             }
         };
-        self.failure = done.err();
-        match held.len() {
+        self.failure = result.err();
+        match buffered.len() {
             0 => {}
-            1..=HELD_BYTES_MAX => self.held = held,
+            1..=HELD_BYTES_MAX => self.held = buffered,
             _ => self.failure = Some(InvalidMessage::HandshakePayloadTooLarge.into()),
         }
     }
 
-    /// Returns how many bytes of `input` rustls is done with.
+    /// Steps rustls until it needs more input. Returns how many bytes of `input` it has consumed.
     fn drive(
         &mut self,
         input: &mut [u8],
-        into: &mut BytesMut,
+        plaintext: &mut BytesMut,
         write: Write<'_>,
     ) -> Result<usize, Error> {
-        let mut taken = 0;
+        let mut consumed = 0;
         loop {
-            match self.step(&mut input[taken..], into, write) {
-                Ok((count, Progress::GoesOn)) => taken += count,
-                Ok((count, Progress::Rests)) => return Ok(taken + count),
-                Err(why) => {
-                    // rustls gives what it has queued, such as the alert, before it looks at any input.
+            match self.step(&mut input[consumed..], plaintext, write) {
+                Ok((count, Progress::GoesOn)) => consumed += count,
+                Ok((count, Progress::Rests)) => return Ok(consumed + count),
+                Err(error) => {
+                    // Collect the alert. rustls emits its queued records before it reads any input.
                     while self.state().wants_write()
-                        && self.step(&mut [], into, Write::Nothing).is_ok()
+                        && self.step(&mut [], plaintext, Write::Nothing).is_ok()
                     {}
-                    return Err(why);
+                    return Err(error);
                 }
             }
         }
     }
 
+    /// Advances rustls by one state. Returns the number of consumed input bytes, and whether
+    /// another step is needed.
     fn step(
         &mut self,
         input: &mut [u8],
-        into: &mut BytesMut,
+        plaintext: &mut BytesMut,
         write: Write<'_>,
     ) -> Result<(usize, Progress), Error> {
         match &mut self.side {
-            Side::Client(side) => self
+            Side::Client(connection) => self
                 .buffers
-                .follow(side.process_tls_records(input), into, write),
-            Side::Server(side) => self
+                .follow(connection.process_tls_records(input), plaintext, write),
+            Side::Server(connection) => self
                 .buffers
-                .follow(side.process_tls_records(input), into, write),
+                .follow(connection.process_tls_records(input), plaintext, write),
         }
     }
 }
 
-enum Progress {
-    GoesOn,
-    /// rustls waits for input, and the write is done.
-    Rests,
+/// Whether rustls has more work after a step.
+enum Progress/*>StepOutcome*/ {
+    /// rustls needs another step.
+    GoesOn/*>Continue*/,
+    /// rustls waits for input, and the pending write is done.
+    Rests/*>Idle*/,
 }
 
 impl Buffers {
-    /// Does what rustls asks for. Returns how many bytes of the input it is done with.
-    fn follow<Data>(
+    /// Performs the action that rustls requests in `status`. Returns the number of consumed input
+    /// bytes, and whether another step is needed.
+    fn follow/*>handle_status*/<Data>(
         &mut self,
         status: UnbufferedStatus<'_, '_, Data>,
-        into: &mut BytesMut,
+        plaintext: &mut BytesMut,
         write: Write<'_>,
     ) -> Result<(usize, Progress), Error> {
-        let mut taken = status.discard;
+        let mut consumed = status.discard;
         match status.state? {
             ConnectionState::ReadTraffic(mut traffic) => {
                 while let Some(record) = traffic.next_record() {
                     let record = record?;
-                    let (now, later) = record
+                    let (fitting, excess) = record
                         .payload
-                        .split_at(record.payload.len().min(room(into)));
-                    into.extend_from_slice(now);
-                    self.plain.extend_from_slice(later);
-                    taken += record.discard;
+                        .split_at(record.payload.len().min(room(plaintext)));
+                    plaintext.extend_from_slice(fitting);
+                    self.plain.extend_from_slice(excess);
+                    consumed += record.discard;
                 }
             }
             ConnectionState::EncodeTlsData(mut data) => {
                 self.append(0, |space| match data.encode(space) {
                     Ok(count) => Ok(Ok(count)),
                     Err(EncodeError::InsufficientSize(size)) => Ok(Err(size.required_size)),
-                    Err(why) => Err(Error::General(why.to_string())),
+                    Err(error) => Err(Error::General(error.to_string())),
                 })?
             }
-            // What is outgoing leaves before anything that is encrypted later.
+            // The records count as sent, because `outgoing` keeps them ahead of everything that is
+            // encrypted later.
             ConnectionState::TransmitTlsData(data) => data.done(),
             ConnectionState::PeerClosed => self.is_closed = true,
             ConnectionState::WriteTraffic(traffic) => {
                 self.write(traffic, write)?;
-                return Ok((taken, Progress::Rests));
+                return Ok((consumed, Progress::Rests));
             }
             _ if matches!(write, Write::Data(_)) => return Err(Error::EncryptError),
-            _ => return Ok((taken, Progress::Rests)),
+            _ => return Ok((consumed, Progress::Rests)),
         }
-        Ok((taken, Progress::GoesOn))
+        Ok((consumed, Progress::GoesOn))
     }
 
-    fn write<Data>(
+    /// Encrypts application data or `close_notify` into the outgoing records.
+    fn write/*>encrypt_write*/<Data>(
         &mut self,
         mut traffic: WriteTraffic<'_, Data>,
         write: Write<'_>,
@@ -288,16 +322,19 @@ impl Buffers {
             Write::Data(data) => self.append(sealed_bytes_max(data.len()), |space| {
                 outcome(traffic.encrypt(data, space))
             }),
-            Write::Close => self.append(sealed_bytes_max(2), |space| {
+            Write::Close => self.append(sealed_bytes_max(ALERT_BYTES), |space| {
                 outcome(traffic.queue_close_notify(space))
             }),
         }
     }
 
-    /// `fill` says how many bytes it has written, or else how many it needs.
-    fn append(
+    /// Lets `fill` write into `space_bytes` of new space at the end of the outgoing records.
+    ///
+    /// `fill` returns `Ok(Ok(written))`, or `Ok(Err(needed))` to be called again with that much
+    /// space.
+    fn append/*>append_outgoing*/(
         &mut self,
-        mut bytes: usize,
+        mut space_bytes: usize,
         mut fill: impl FnMut(&mut [u8]) -> Result<Result<usize, usize>, Error>,
     ) -> Result<(), Error> {
         let start = self.outgoing.len();
@@ -305,54 +342,59 @@ impl Buffers {
             // Unlike `resize`, a copy is fast in unoptimised builds too.
             static ZEROS: [u8; RECORD_BYTES_MAX] = [0; RECORD_BYTES_MAX];
             self.outgoing
-                .extend_from_slice(&ZEROS[..bytes.min(ZEROS.len())]);
-            self.outgoing.resize(start + bytes, 0);
+                .extend_from_slice(&ZEROS[..space_bytes.min(ZEROS.len())]);
+            self.outgoing.resize(start + space_bytes, 0);
             let filled = fill(&mut self.outgoing[start..]);
             let written = filled.as_ref().map_or(0, |filled| filled.unwrap_or(0));
             self.outgoing.truncate(start + written);
             match filled? {
                 Ok(_) => return Ok(()),
-                Err(needed) => bytes = needed,
+                Err(needed) => space_bytes = needed,
             }
         }
     }
 }
 
-/// The length of the first record, if all of it is there.
+/// Returns the length of the first TLS record including its header, or `None` if the record is
+/// incomplete.
 ///
 /// # Errors
-/// The bytes are no record. One byte may be enough to tell.
-pub(crate) fn record_bytes(raw: &[u8]) -> Result<Option<usize>, Error> {
-    match *raw {
+/// If the bytes are not a TLS record, which the first byte may already show, or the record is too
+/// large.
+pub(crate) fn record_bytes/*>complete_record_bytes*/(incoming: &[u8]) -> Result<Option<usize>, Error> {
+    match *incoming {
+        // A record starts with a content type from 20 to 23, followed by the major version 3.
         [0..=19 | 24..=255, ..] | [_, 0..=2 | 4..=255, ..] => {
             Err(InvalidMessage::InvalidContentType.into())
         }
         [_, _, _, high, low, ..] => {
             match HEADER_BYTES + usize::from(u16::from_be_bytes([high, low])) {
                 bytes if bytes > RECORD_BYTES_MAX => Err(InvalidMessage::MessageTooLarge.into()),
-                bytes => Ok((bytes <= raw.len()).then_some(bytes)),
+                bytes => Ok((bytes <= incoming.len()).then_some(bytes)),
             }
         }
         _ => Ok(None),
     }
 }
 
-/// As tokio-rustls wraps it, so that `corelog_tls::explain` reads both.
-pub(crate) fn invalid(why: Error) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+/// Wraps a rustls error as tokio-rustls does, so that `corelog_tls` can explain the errors of both.
+pub(crate) fn invalid/*>to_io_error*/(error: Error) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-pub(crate) fn room(buffer: &BytesMut) -> usize {
+pub(crate) fn room/*>spare_capacity*/(buffer: &BytesMut) -> usize {
     buffer.capacity() - buffer.len()
 }
 
-/// Moves what is unread to the start of a buffer of this capacity, which exceeds it.
-pub(crate) fn renew(raw: &mut BytesMut, capacity: usize) {
-    let mut renewed = BytesMut::with_capacity(capacity);
-    renewed.extend_from_slice(raw);
-    *raw = renewed;
+/// Moves the contents of `incoming` to the start of a new buffer. `capacity` must exceed their
+/// length.
+pub(crate) fn renew/*>reallocate*/(incoming: &mut BytesMut, capacity: usize) {
+    let mut new_buffer = BytesMut::with_capacity(capacity);
+    new_buffer.extend_from_slice(incoming);
+    *incoming = new_buffer;
 }
 
-fn sealed_bytes_max(plain_bytes: usize) -> usize {
+/// Returns an upper bound for the size of the TLS records that carry `plain_bytes` of plaintext.
+fn sealed_bytes_max/*>encrypted_bytes_max*/(plain_bytes: usize) -> usize {
     plain_bytes + plain_bytes.div_ceil(PLAIN_RECORD_BYTES_MAX) * OVERHEAD_BYTES
 }

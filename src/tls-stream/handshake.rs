@@ -1,4 +1,5 @@
-//! The handshake of either side: the socket is served here, and each step is computed elsewhere.
+//! The TLS handshake of clients and servers. The calling task does the I/O, and offloads each step
+//! of the computation to another thread.
 
 use std::io;
 use std::sync::Arc;
@@ -17,127 +18,135 @@ use crate::engine::{Engine, RECORD_BYTES_MAX, Side, invalid, record_bytes, renew
 use crate::host::Host;
 use crate::stream::TlsStream;
 
-/// A fatal `unexpected_message`. Kafka's clients recognise an alert, and tell their user to turn on TLS.
+/// The fatal `unexpected_message` alert for a client that doesn't speak TLS. Kafka's clients
+/// recognise an alert, and advise their user to turn on TLS.
 const NOT_TLS_ALERT: &[u8] = &[0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 0x0a];
 
-/// `raw` is what has been received already.
-pub(crate) async fn as_server<H: Host, S: Stream>(
+/// Performs the server's side of a TLS handshake. `incoming` holds the bytes that were already read
+/// from `stream`.
+pub(crate) async fn as_server/*>server_handshake*/<H: Host, S: Stream>(
     host: &H,
     acceptor: &Acceptor,
     stream: S,
-    mut raw: BytesMut,
-    wait: Duration,
+    mut incoming: BytesMut,
+    timeout: Duration,
 ) -> io::Result<TlsStream<S>> {
-    let shaken = async {
-        // A client that says nothing costs no more than its socket.
-        receive_record(&stream, &mut raw).await?;
-        if let Err(why) = record_bytes(&raw) {
+    let handshake = async {
+        // Wait for a record before creating the TLS state, so that a silent client stays cheap.
+        receive_record(&stream, &mut incoming).await?;
+        if let Err(error) = record_bytes(&incoming) {
             drop(stream.send(vec![Bytes::from_static(NOT_TLS_ALERT)]).await);
-            return Err(invalid(why));
+            return Err(invalid(error));
         }
         let config = acceptor.config();
         let config = config.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
         let mut config = Arc::unwrap_or_clone(config);
         config.time_provider = Clock::of(host);
-        let side = UnbufferedServerConnection::new(Arc::new(config)).map_err(invalid)?;
-        shake(host, &stream, Engine::new(Side::Server(side)), raw).await
+        let connection = UnbufferedServerConnection::new(Arc::new(config)).map_err(invalid)?;
+        shake(host, &stream, Engine::new(Side::Server(connection)), incoming).await
     };
-    within(host, &stream, wait, shaken).await
+    within(host, &stream, timeout, handshake).await
 }
 
-pub(crate) async fn as_client<H: Host, S: Stream>(
+/// Performs the client's side of a TLS handshake with the server `name`.
+pub(crate) async fn as_client/*>client_handshake*/<H: Host, S: Stream>(
     host: &H,
     connector: &Connector,
     name: ServerName<'static>,
     stream: S,
-    wait: Duration,
+    timeout: Duration,
 ) -> io::Result<TlsStream<S>> {
     let mut config = Arc::unwrap_or_clone(connector.config());
     config.time_provider = Clock::of(host);
-    let shaken = async {
-        let start = Start { config, name };
-        let engine = host.offload(|| start.run()).await?.map_err(invalid)?;
+    let handshake = async {
+        let setup = Start { config, name };
+        let engine = host.offload(|| setup.run()).await?.map_err(invalid)?;
         shake(host, &stream, engine, BytesMut::new()).await
     };
-    within(host, &stream, wait, shaken).await
+    within(host, &stream, timeout, handshake).await
 }
 
-/// A type without a lifetime. With a closure that holds the name itself, the compiler can't prove that the future is
-/// `Send`.
-struct Start {
+/// The inputs for creating a client's TLS engine on another thread.
+///
+/// This struct hides the lifetime of `ServerName`. If a closure captures the name directly, the
+/// compiler can't prove that the future is `Send`.
+struct Start/*>ClientSetup*/ {
     config: rustls::ClientConfig,
     name: ServerName<'static>,
 }
 
 impl Start {
-    /// This makes the keys of the first message.
-    fn run(self) -> Result<Box<Engine>, rustls::Error> {
-        let side = UnbufferedClientConnection::new(Arc::new(self.config), self.name)?;
-        Ok(Engine::new(Side::Client(side)))
+    /// Creates the client's engine, which generates the key shares of the ClientHello.
+    fn run/*>into_engine*/(self) -> Result<Box<Engine>, rustls::Error> {
+        let connection = UnbufferedClientConnection::new(Arc::new(self.config), self.name)?;
+        Ok(Engine::new(Side::Client(connection)))
     }
 }
 
-/// Closes the socket if the handshake fails or takes too long.
-async fn within<H: Host, S: Stream>(
+/// Awaits `handshake` for at most `timeout`. Closes the socket if the handshake fails or times out.
+async fn within/*>with_timeout*/<H: Host, S: Stream>(
     host: &H,
     stream: &S,
-    wait: Duration,
-    shaken: impl Future<Output = io::Result<TlsStream<S>>>,
+    timeout: Duration,
+    handshake: impl Future<Output = io::Result<TlsStream<S>>>,
 ) -> io::Result<TlsStream<S>> {
-    let late = async {
-        host.pause(wait).await;
-        let text = format!("the TLS handshake has not ended within {wait:?}");
-        Err(io::Error::new(io::ErrorKind::TimedOut, text))
+    let timed_out = async {
+        host.pause(timeout).await;
+        let message = format!("the TLS handshake has not ended within {timeout:?}");
+        Err(io::Error::new(io::ErrorKind::TimedOut, message))
     };
-    or(shaken, late).await.inspect_err(|_| stream.close())
+    or(handshake, timed_out).await.inspect_err(|_| stream.close())
 }
 
-async fn shake<H: Host, S: Stream>(
+/// Exchanges handshake records with the peer until the connection is established.
+async fn shake/*>drive_handshake*/<H: Host, S: Stream>(
     host: &H,
     stream: &S,
     mut engine: Box<Engine>,
-    mut raw: BytesMut,
+    mut incoming: BytesMut,
 ) -> io::Result<TlsStream<S>> {
     loop {
         let step = move || {
-            engine.shake(&mut raw);
-            (engine, raw)
+            engine.shake(&mut incoming);
+            (engine, incoming)
         };
-        (engine, raw) = host.offload(step).await?;
+        (engine, incoming) = host.offload(step).await?;
         let outgoing = engine.take_outgoing();
         let sent = if outgoing.is_empty() {
             Ok(())
         } else {
             stream.send(vec![outgoing]).await
         };
+        // Check only after the send, so that the peer gets the alert. A TLS error takes precedence
+        // over a failed send.
         engine.check().and(sent)?;
         if !engine.state().is_handshaking() {
-            return Ok(TlsStream::new(stream.clone(), engine, raw));
+            return Ok(TlsStream::new(stream.clone(), engine, incoming));
         }
         if engine.is_closed() {
             return Err(closed());
         }
-        receive_record(stream, &mut raw).await?;
+        receive_record(stream, &mut incoming).await?;
     }
 }
 
-/// Until `raw` starts with a whole record, or with something that is none.
-async fn receive_record<S: Stream>(stream: &S, raw: &mut BytesMut) -> io::Result<()> {
-    /// Enough for the first message of usual clients.
-    const FIRST_BYTES: usize = 4 << 10;
-    while record_bytes(raw) == Ok(None) {
-        if room(raw) == 0 {
+/// Receives until `incoming` starts with a complete TLS record, or with bytes that can't be one.
+async fn receive_record<S: Stream>(stream: &S, incoming: &mut BytesMut) -> io::Result<()> {
+    /// The initial size of the receive buffer, which fits the first message of common clients.
+    const FIRST_BYTES/*>INITIAL_BUFFER_BYTES*/: usize = 4 << 10;
+    while record_bytes(incoming) == Ok(None) {
+        if room(incoming) == 0 {
             renew(
-                raw,
-                if raw.is_empty() {
+                incoming,
+                if incoming.is_empty() {
                     FIRST_BYTES
                 } else {
                     RECORD_BYTES_MAX
                 },
             );
         }
-        let (received, back) = stream.recv(std::mem::take(raw)).await;
-        *raw = back;
+        let (received, buffer) = stream.recv(std::mem::take(incoming)).await;
+        *incoming = buffer;
         if received? == 0 {
             return Err(closed());
         }
@@ -145,17 +154,19 @@ async fn receive_record<S: Stream>(stream: &S, raw: &mut BytesMut) -> io::Result
     Ok(())
 }
 
-fn closed() -> io::Error {
-    let text = "the other side has closed the connection during the TLS handshake";
-    io::Error::new(io::ErrorKind::UnexpectedEof, text)
+/// Returns the error for a peer that has closed the connection during the handshake.
+fn closed/*>closed_during_handshake*/() -> io::Error {
+    let message = "the other side has closed the connection during the TLS handshake";
+    io::Error::new(io::ErrorKind::UnexpectedEof, message)
 }
 
-/// The host's time at the start of a handshake. rustls would ask the operating system, also in a simulation.
+/// A clock for rustls that is fixed at the host's time when the handshake started. By default,
+/// rustls reads the operating system's clock, even in a simulation.
 #[derive(Debug)]
-struct Clock(UnixTime);
+struct Clock/*>HandshakeClock*/(UnixTime);
 
 impl Clock {
-    fn of(host: &impl Host) -> Arc<Self> {
+    fn of/*>from_host*/(host: &impl Host) -> Arc<Self> {
         let since_1970 = Duration::from_millis(u64::try_from(host.wall_clock().0).unwrap_or(0));
         Arc::new(Self(UnixTime::since_unix_epoch(since_1970)))
     }

@@ -1,4 +1,4 @@
-//! What a handshake needs beside its socket.
+//! The services that a TLS handshake needs in addition to its socket.
 
 use std::io;
 use std::time::Duration;
@@ -6,16 +6,17 @@ use std::time::Duration;
 use corelog_base::TimestampMs;
 use corelog_rt::Runtime;
 
-/// The part of a [`Runtime`] that a thread without one can offer too.
-pub trait Host {
-    /// As [`Runtime::crypto`].
+/// Provides a TLS handshake with a worker thread, a timer and a clock. A thread without a
+/// [`Runtime`] can implement it too.
+pub trait Host/*>HandshakeHost*/ {
+    /// Runs CPU-heavy `work` on another thread, like [`Runtime::crypto`].
     fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>>;
-    /// As [`Runtime::sleep`].
+    /// Waits for `duration`, like [`Runtime::sleep`].
     fn pause(&self, duration: Duration) -> impl Future<Output = ()>;
-    /// Certificates are checked against it.
+    /// Returns the current time, against which certificates are validated.
     fn wall_clock(&self) -> TimestampMs;
 }
 

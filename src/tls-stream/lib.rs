@@ -1,15 +1,17 @@
-//! TLS over any [`corelog_rt::Stream`]: on the cores, on the housekeeping thread and in the simulator.
+//! TLS over any [`corelog_rt::Stream`]: on the cores, on the housekeeping thread and in the
+//! simulator.
 //!
-//! [`accept`] and [`connect`] shake hands, and give a [`MaybeTls`], which is a stream again. Records are encrypted on
-//! the caller's thread. The steps of a handshake never are: see [`Host`].
+//! [`accept`] and [`connect`] perform the handshake and return a [`MaybeTls`], which is itself a
+//! stream. Records are encrypted on the caller's thread. The steps of a handshake always run on
+//! another thread: see [`Host`].
 //!
-//! It never decides whom to trust. That is in the configurations of `corelog-tls`.
+//! This crate never decides whom to trust. The configurations of `corelog-tls` do that.
 
 mod engine;
 mod handshake;
 mod host;
 mod maybe_tls;
-mod opening;
+mod opening/*>establish*/;
 mod sniffed;
 mod stream;
 

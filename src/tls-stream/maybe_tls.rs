@@ -1,4 +1,5 @@
-//! A stream with or without TLS. Without it, an operation costs one branch more than on the socket.
+//! A stream with or without TLS. Without TLS, an operation costs one branch more than on the bare
+//! socket.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,10 +15,12 @@ use crate::engine::room;
 use crate::sniffed::Sniffed;
 use crate::stream::TlsStream;
 
+/// A stream that is either plaintext or encrypted with TLS.
 #[derive(Clone)]
 pub enum MaybeTls<S: Stream> {
     Plain(S),
-    /// Plain too.
+    /// A plaintext socket whose first byte was read to detect TLS. The first `recv` returns that
+    /// byte.
     Sniffed(Sniffed<S>),
     Tls(TlsStream<S>),
 }
@@ -27,7 +30,8 @@ impl<S: Stream> MaybeTls<S> {
         matches!(self, Self::Tls(_))
     }
 
-    /// As [`TlsStream::peer_certificates`]. Empty without TLS.
+    /// Returns the peer's certificate chain, like [`TlsStream::peer_certificates`]. It is empty
+    /// without TLS.
     pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         match self {
             Self::Tls(stream) => stream.peer_certificates(),
@@ -35,8 +39,9 @@ impl<S: Stream> MaybeTls<S> {
         }
     }
 
-    /// The socket, or the TLS above it.
-    fn layer(&self) -> Layer<'_, S> {
+    /// Returns the layer that reads and writes go to: the TLS stream if there is one, or else the
+    /// socket.
+    fn layer/*>io_layer*/(&self) -> Layer<'_, S> {
         match self {
             Self::Plain(socket) | Self::Sniffed(Sniffed { socket, .. }) => Layer::Socket(socket),
             Self::Tls(stream) => Layer::Tls(stream),
@@ -44,7 +49,8 @@ impl<S: Stream> MaybeTls<S> {
     }
 }
 
-enum Layer<'a, S> {
+/// The stream to which a [`MaybeTls`] delegates its I/O.
+enum Layer/*>IoLayer*/<'a, S> {
     Socket(&'a S),
     Tls(&'a TlsStream<S>),
 }
@@ -62,10 +68,10 @@ impl<S: Stream> Stream for MaybeTls<S> {
         mut buf: BytesMut,
     ) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
         if let Self::Sniffed(sniffed) = self
-            && let Some(first) = sniffed.take(room(&buf))
+            && let Some(unread) = sniffed.take(room(&buf))
         {
-            buf.extend_from_slice(&first);
-            let output = Some((Ok(first.len()), buf));
+            buf.extend_from_slice(&unread);
+            let output = Some((Ok(unread.len()), buf));
             return Operation::Done { output };
         }
         match self.layer() {
@@ -98,7 +104,8 @@ impl<S: Stream> Stream for MaybeTls<S> {
 }
 
 pin_project! {
-    /// The future with TLS is boxed, so that the one without doesn't grow.
+        /// A receive or a send on a [`MaybeTls`]. The TLS future is boxed, so that it doesn't enlarge
+        /// the plaintext one.
     #[project = Projection]
     enum Operation<P, E, T> {
         Plain { #[pin] future: P },
@@ -116,7 +123,7 @@ impl<T, P: Future<Output = T>, E: Future<Output = T>> Future for Operation<P, E,
             Projection::Plain { future } => future.poll(cx),
             Projection::Tls { future } => future.as_mut().poll(cx),
             Projection::Done { output } => {
-                Poll::Ready(output.take().expect("a future is not polled after its end"))
+                Poll::Ready(output.take().expect("a future is not polled after it has completed"))
             }
         }
     }

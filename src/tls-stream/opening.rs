@@ -1,4 +1,4 @@
-//! The ways from a socket to a [`MaybeTls`].
+//! Turns a connected socket into a [`MaybeTls`].
 
 use std::io;
 use std::time::Duration;
@@ -13,52 +13,56 @@ use crate::host::Host;
 use crate::maybe_tls::MaybeTls;
 use crate::sniffed::Sniffed;
 
-/// Shakes hands as the server. A client that doesn't speak TLS is sent an alert.
+/// Performs the TLS handshake as the server. A client that doesn't speak TLS is sent an alert.
 ///
 /// # Errors
-/// `TimedOut` after `wait`; `WouldBlock` if too many handshakes wait; `InvalidData` if one side refuses the other, which
-/// `corelog_tls::explain` puts into words; what the socket says. The socket is closed then.
+/// `TimedOut` after `timeout`. `WouldBlock` if too many handshakes are queued. `InvalidData` if one
+/// side refuses the other, which [`corelog_tls::explain`] describes. Otherwise the socket's error.
+/// Every error closes the socket.
 pub async fn accept<H: Host, S: Stream>(
     host: &H,
     acceptor: &Acceptor,
     socket: S,
-    wait: Duration,
+    timeout: Duration,
 ) -> io::Result<MaybeTls<S>> {
-    let shaken = as_server(host, acceptor, socket, BytesMut::new(), wait);
-    shaken.await.map(MaybeTls::Tls)
+    let handshake = as_server(host, acceptor, socket, BytesMut::new(), timeout);
+    handshake.await.map(MaybeTls::Tls)
 }
 
-/// Shakes hands as the client. With TLS 1.3, a client whose certificate is refused only learns so at its first `recv`.
+/// Performs the TLS handshake as the client. With TLS 1.3, a refused client certificate is reported
+/// only by the first `recv`.
 ///
 /// # Errors
-/// As [`accept`].
+/// The same as for [`accept`].
 pub async fn connect<H: Host, S: Stream>(
     host: &H,
     connector: &Connector,
     name: ServerName<'static>,
     socket: S,
-    wait: Duration,
+    timeout: Duration,
 ) -> io::Result<MaybeTls<S>> {
-    let shaken = as_client(host, connector, name, socket, wait);
-    shaken.await.map(MaybeTls::Tls)
+    let handshake = as_client(host, connector, name, socket, timeout);
+    handshake.await.map(MaybeTls::Tls)
 }
 
 impl<S: Stream> Sniffed<S> {
-    /// Goes on without TLS.
-    pub fn plain(self) -> MaybeTls<S> {
+    /// Continues the connection without TLS.
+    pub fn plain/*>into_plaintext*/(self) -> MaybeTls<S> {
         MaybeTls::Sniffed(self)
     }
 
+    /// Performs the TLS handshake as the server, starting with the byte that was already read.
+    ///
     /// # Errors
-    /// As [`accept`].
+    /// The same as for [`accept`].
     pub async fn accept<H: Host>(
         self,
         host: &H,
         acceptor: &Acceptor,
-        wait: Duration,
+        timeout: Duration,
     ) -> io::Result<MaybeTls<S>> {
-        let first = self.take(usize::MAX).unwrap_or_default();
-        let shaken = as_server(host, acceptor, self.socket, first, wait);
-        shaken.await.map(MaybeTls::Tls)
+        let unread = self.take(usize::MAX).unwrap_or_default();
+        let handshake = as_server(host, acceptor, self.socket, unread, timeout);
+        handshake.await.map(MaybeTls::Tls)
     }
 }

@@ -1,4 +1,4 @@
-//! A port that serves clients with and without TLS tells them apart by their first byte.
+//! Detects TLS from a connection's first byte, for ports that serve clients with and without TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,30 +7,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::BytesMut;
 use corelog_rt::Stream;
 
-/// The content type of a handshake record.
-const HANDSHAKE: u8 = 0x16;
+/// The first byte of a TLS handshake record.
+const HANDSHAKE/*>CONTENT_TYPE_HANDSHAKE*/: u8 = 0x16;
 
-/// A socket whose first byte has been read, and will be read again. Clones share it.
+/// A socket whose first byte was read to detect TLS, and is kept for the next reader. Clones share
+/// that byte.
 #[derive(Clone)]
-pub struct Sniffed<S> {
+pub struct Sniffed/*>SniffedStream*/<S> {
     pub(crate) socket: S,
     is_tls: bool,
+    /// The bytes that were read from the socket and not yet passed on.
     unread: Arc<Mutex<BytesMut>>,
 }
 
-/// Waits for the first byte. The deadline is the caller's.
+/// Reads the first byte of a connection to detect whether the client speaks TLS. The caller must
+/// enforce a timeout.
 ///
 /// # Errors
-/// What the socket says; `UnexpectedEof` if the other side closes first.
+/// The socket's error, or `UnexpectedEof` if the peer closes the connection first.
 pub async fn sniff<S: Stream>(socket: S) -> io::Result<Sniffed<S>> {
-    let (received, first) = socket.recv(BytesMut::with_capacity(1)).await;
+    let (received, first_byte) = socket.recv(BytesMut::with_capacity(1)).await;
     if received? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     Ok(Sniffed {
         socket,
-        is_tls: first.starts_with(&[HANDSHAKE]),
-        unread: Arc::new(Mutex::new(first)),
+        is_tls: first_byte.starts_with(&[HANDSHAKE]),
+        unread: Arc::new(Mutex::new(first_byte)),
     })
 }
 
@@ -39,12 +42,13 @@ impl<S: Stream> Sniffed<S> {
         self.socket.peer_addr()
     }
 
+    /// Returns whether the first byte starts a TLS handshake.
     pub fn is_tls(&self) -> bool {
         self.is_tls
     }
 
-    /// Up to so many of the bytes that were read; None once all are taken.
-    pub(crate) fn take(&self, count_max: usize) -> Option<BytesMut> {
+    /// Removes and returns up to `count_max` of the sniffed bytes, or `None` if none are left.
+    pub(crate) fn take/*>take_unread*/(&self, count_max: usize) -> Option<BytesMut> {
         let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
         let count = unread.len().min(count_max);
         (count > 0).then(|| unread.split_to(count))

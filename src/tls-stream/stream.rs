@@ -1,4 +1,4 @@
-//! A connection after its handshake.
+//! An established TLS connection.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,39 +11,49 @@ use rustls::pki_types::CertificateDer;
 
 use crate::engine::{Engine, RECORD_BYTES_MAX, renew, room};
 
-/// A receiver with more room than this expects that many bytes. One with less may wait for hours.
-const IDLE_ROOM_BYTES_MAX: usize = 32 << 10;
-/// Encrypted bytes that one receive takes from the socket at most.
-const RAW_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
+/// The largest read that gets only a small receive buffer, because it may wait for hours. A caller
+/// that offers more space expects that many bytes.
+const IDLE_ROOM_BYTES_MAX/*>IDLE_READ_BYTES_MAX*/: usize = 32 << 10;
+/// The most encrypted bytes that one receive reads from the socket.
+const RAW_BYTES_MAX/*>RECEIVE_BUFFER_BYTES_MAX*/: usize = 8 * RECORD_BYTES_MAX;
 
-/// Clones share it. A `recv` or `send` that is dropped before its end leaves it unusable.
+/// An established TLS connection over the socket `S`. Clones share the connection.
 ///
-/// A `recv` never sends: what rustls answers to a record leaves with the next `send`. The end of the socket is the end
-/// of the stream, with or without `close_notify`, because the frames of every protocol above have their lengths.
+/// `recv` and `send` are not cancel-safe: dropping one before it completes leaves the stream
+/// unusable.
+///
+/// A `recv` never sends. If rustls responds to a record, the response goes out with the next
+/// `send`. EOF on the socket ends the stream with or without `close_notify`, because every protocol
+/// on top has frames with lengths.
 #[derive(Clone)]
 pub struct TlsStream<S> {
     socket: S,
     session: Arc<Session>,
 }
 
-struct Session {
+/// The part of a [`TlsStream`] that its clones share.
+struct Session/*>TlsSession*/ {
     peer_certificates: Vec<CertificateDer<'static>>,
-    /// Never contended. It is a mutex so that tasks of tokio may hold the stream.
+    /// The mutable state. The mutex is never contended, and exists so that tokio tasks can hold the
+    /// stream.
     state: Mutex<State>,
 }
 
-struct State {
+/// The engine and the I/O state of an established TLS connection.
+struct State/*>SessionState*/ {
     engine: Box<Engine>,
-    /// Received and not yet decrypted. The socket has it during a receive.
-    raw: BytesMut,
-    /// The last receive has filled `raw`, so more is likely to wait.
-    is_busy: bool,
-    /// A send has started and not succeeded, so the other side may have a part of a record.
+    /// The bytes that are received but not yet decrypted. The socket owns this buffer during a
+    /// receive.
+    raw/*>incoming*/: BytesMut,
+    /// Whether the last receive filled its buffer, so that more data is probably waiting.
+    is_busy/*>was_buffer_filled*/: bool,
+    /// Whether a send has started and not succeeded. The peer may then have a partial record, so no
+    /// other send may follow.
     is_sending: bool,
 }
 
 impl<S: Stream> TlsStream<S> {
-    pub(crate) fn new(socket: S, engine: Box<Engine>, raw: BytesMut) -> Self {
+    pub(crate) fn new(socket: S, engine: Box<Engine>, incoming: BytesMut) -> Self {
         let peer_certificates = engine
             .state()
             .peer_certificates()
@@ -51,7 +61,7 @@ impl<S: Stream> TlsStream<S> {
             .to_vec();
         let state = Mutex::new(State {
             engine,
-            raw,
+            raw: incoming,
             is_busy: false,
             is_sending: false,
         });
@@ -62,28 +72,32 @@ impl<S: Stream> TlsStream<S> {
         Self { socket, session }
     }
 
-    /// The chain that the other side has shown and that the configuration has accepted, its own certificate first. Empty without one.
+    /// Returns the certificate chain that the peer presented and the configuration accepted, leaf
+    /// first. It is empty if the peer presented none.
     pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         &self.session.peer_certificates
     }
 
-    /// Sends `close_notify`, unless a send is under way. Without it, OpenSSL reports the close as an error. It waits
-    /// for the socket like any send.
-    pub async fn notify_close(&self) {
-        let sealed = self.session.state().seal(Engine::seal_close);
-        if let Ok(record) = sealed {
+    /// Sends `close_notify`, unless a send is in progress. Waits for the socket like any send.
+    ///
+    /// Without this alert, OpenSSL reports the close as an error.
+    pub async fn notify_close/*>send_close_notify*/(&self) {
+        let encrypted = self.session.state().seal(Engine::seal_close);
+        if let Ok(record) = encrypted {
             drop(self.socket.send(vec![record]).await);
         }
     }
 
-    async fn receive(&self, into: &mut BytesMut) -> io::Result<usize> {
-        let before = into.len();
+    /// Receives until it can append decrypted bytes to `plaintext`. Returns their number, or 0 at
+    /// the end of the stream.
+    async fn receive(&self, plaintext: &mut BytesMut) -> io::Result<usize> {
+        let initial_len = plaintext.len();
         loop {
-            let Some(raw) = self.session.state().open(into)? else {
-                return Ok(into.len() - before);
+            let Some(incoming) = self.session.state().open(plaintext)? else {
+                return Ok(plaintext.len() - initial_len);
             };
-            let (received, raw) = self.socket.recv(raw).await;
-            self.session.state().received(raw);
+            let (received, incoming) = self.socket.recv(incoming).await;
+            self.session.state().received(incoming);
             if received? == 0 {
                 return Ok(0);
             }
@@ -124,25 +138,27 @@ impl<S: Stream> Stream for TlsStream<S> {
 }
 
 impl Session {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state/*>lock_state*/(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    /// Appends what can be decrypted. If that is nothing and more may come, it returns the buffer to receive into.
-    fn open(&mut self, into: &mut BytesMut) -> io::Result<Option<BytesMut>> {
-        let wanted = room(into);
-        self.engine.open(&mut self.raw, into);
-        if room(into) < wanted || self.engine.is_closed() {
+    /// Decrypts buffered records into `plaintext`. Returns a buffer to receive into if more input
+    /// is needed, or `None` if bytes were appended or the peer has closed.
+    fn open/*>decrypt_or_take_buffer*/(&mut self, plaintext: &mut BytesMut) -> io::Result<Option<BytesMut>> {
+        let wanted_bytes = room(plaintext);
+        self.engine.open(&mut self.raw, plaintext);
+        if room(plaintext) < wanted_bytes || self.engine.is_closed() {
             return Ok(None);
         }
+        // A failure is reported only after all plaintext before it was delivered.
         self.engine.check()?;
-        let is_large = self.is_busy || wanted > IDLE_ROOM_BYTES_MAX;
-        // Less than a record is left, so either size has room.
+        let needs_large_buffer = self.is_busy || wanted_bytes > IDLE_ROOM_BYTES_MAX;
+        // Less than one record is buffered, so both sizes leave free space.
         renew(
             &mut self.raw,
-            if is_large {
+            if needs_large_buffer {
                 RAW_BYTES_MAX
             } else {
                 RECORD_BYTES_MAX
@@ -151,13 +167,15 @@ impl State {
         Ok(Some(std::mem::take(&mut self.raw)))
     }
 
-    fn received(&mut self, raw: BytesMut) {
-        self.is_busy = room(&raw) == 0;
-        self.raw = raw;
+    /// Takes the receive buffer back from the socket, and notes whether it was filled.
+    fn received/*>restore_buffer*/(&mut self, incoming: BytesMut) {
+        self.is_busy = room(&incoming) == 0;
+        self.raw = incoming;
     }
 
-    /// The records to send next.
-    fn seal(&mut self, write: impl FnOnce(&mut Engine)) -> io::Result<Bytes> {
+    /// Marks a send as started, runs `write`, and returns the records to send. Fails with
+    /// `BrokenPipe` if the previous send has not succeeded.
+    fn seal/*>begin_send*/(&mut self, write: impl FnOnce(&mut Engine)) -> io::Result<Bytes> {
         if std::mem::replace(&mut self.is_sending, true) {
             return Err(io::ErrorKind::BrokenPipe.into());
         }

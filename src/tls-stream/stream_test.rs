@@ -1,4 +1,4 @@
-//! Both sides of a connection, on the simulator and on the real runtimes.
+//! Tests both sides of a TLS connection, on the simulator and on the real runtimes.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -17,10 +17,17 @@ use futures_lite::future::zip;
 
 use crate::{MaybeTls, accept, connect, sniff};
 
-const WAIT: Duration = Duration::from_secs(60);
+const WAIT/*>TIMEOUT*/: Duration = Duration::from_secs(60);
 
-type Opened<S> = io::Result<MaybeTls<S>>;
+type Opened/*>HandshakeResult*/<S> = io::Result<MaybeTls<S>>;
 
+/// The TLS configurations of a client and of the server that it connects to.
+struct TlsConfigs {
+    connector: Connector,
+    acceptor: Acceptor,
+}
+
+/// Runs `main` on a simulated host, and returns the hash of the trace.
 fn simulate<F: Future<Output = ()> + 'static>(seed: u64, main: impl FnOnce(Runtime) -> F) -> u64 {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let host = sim.add_host();
@@ -28,8 +35,8 @@ fn simulate<F: Future<Output = ()> + 'static>(seed: u64, main: impl FnOnce(Runti
     sim.trace_hash()
 }
 
-/// Both show a certificate of the authority.
-fn options(authority: &TestAuthority) -> (ClientOptions, ServerOptions) {
+/// Returns options with which both sides present a certificate from `authority`.
+fn options/*>mutual_tls_options*/(authority: &TestAuthority) -> (ClientOptions, ServerOptions) {
     let client = ClientOptions {
         trust: Some(authority.trust()),
         identity: Some(authority.issue("billing", &[]).identity()),
@@ -43,43 +50,54 @@ fn options(authority: &TestAuthority) -> (ClientOptions, ServerOptions) {
     (client, server)
 }
 
-fn sides((client, server): &(ClientOptions, ServerOptions)) -> (Connector, Acceptor) {
-    (
-        Connector::new(client).unwrap(),
-        Acceptor::new(server).unwrap(),
-    )
+fn sides/*>build_configs*/(client: &ClientOptions, server: &ServerOptions) -> TlsConfigs {
+    TlsConfigs {
+        connector: Connector::new(client).unwrap(),
+        acceptor: Acceptor::new(server).unwrap(),
+    }
 }
 
-async fn sockets(rt: &Runtime) -> (TcpStream, TcpStream) {
+/// Returns configurations with which both sides present a certificate from a new authority.
+fn mutual_tls_configs(authority_name: &str) -> TlsConfigs {
+    let (client, server) = options(&TestAuthority::new(authority_name));
+    sides(&client, &server)
+}
+
+/// Returns the client's and the server's end of a new loopback connection.
+async fn sockets/*>socket_pair*/(rt: &Runtime) -> (TcpStream, TcpStream) {
     let listener = rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-    let (near, far) = zip(
+    let (client_socket, server_socket) = zip(
         rt.connect(listener.local_addr().unwrap()),
         listener.accept(),
     )
     .await;
-    (near.unwrap(), far.unwrap())
+    (client_socket.unwrap(), server_socket.unwrap())
 }
 
-async fn shake<S: Stream>(
+/// Runs both sides of a handshake. Returns the client's and the server's result.
+async fn shake/*>handshake*/<S: Stream>(
     rt: &Runtime,
-    (connector, acceptor): &(Connector, Acceptor),
-    (near, far): (S, S),
+    configs: &TlsConfigs,
+    ends: (S, S),
 ) -> (Opened<S>, Opened<S>) {
-    let client = connect(rt, connector, server_name("broker").unwrap(), near, WAIT);
-    zip(client, accept(rt, acceptor, far, WAIT)).await
+    let TlsConfigs { connector, acceptor } = configs;
+    let (client_socket, server_socket) = ends;
+    let client = connect(rt, connector, server_name("broker").unwrap(), client_socket, WAIT);
+    zip(client, accept(rt, acceptor, server_socket, WAIT)).await
 }
 
-/// A size from 1 to 256 KiB, small as often as large.
-fn size(random: &mut Random) -> usize {
+/// Returns a size from 1 byte to 256 KiB. Small sizes are as likely as large ones.
+fn size/*>random_size*/(random: &mut Random) -> usize {
     let bits = random.below(19);
     1 + random.below(1 << bits) as usize
 }
 
-async fn transfer(from: &impl Stream, to: &impl Stream, seed: u64, bytes: usize) {
+/// Sends random bytes in parts of random sizes, and asserts that they arrive unchanged.
+async fn transfer/*>check_transfer*/(sender: &impl Stream, receiver: &impl Stream, seed: u64, bytes: usize) {
     let mut random = Random::new(seed);
-    let mut all = vec![0; bytes];
-    random.fill(&mut all);
-    let mut rest = Bytes::from(all.clone());
+    let mut payload = vec![0; bytes];
+    random.fill(&mut payload);
+    let mut rest = Bytes::from(payload.clone());
     let mut parts = vec![Bytes::new()];
     while !rest.is_empty() {
         parts.push(rest.split_to(size(&mut random).min(rest.len())));
@@ -88,23 +106,25 @@ async fn transfer(from: &impl Stream, to: &impl Stream, seed: u64, bytes: usize)
         let mut received = Vec::new();
         while received.len() < bytes {
             let capacity = size(&mut random);
-            let (count, buf) = to.recv(BytesMut::with_capacity(capacity)).await;
+            let (count, buf) = receiver.recv(BytesMut::with_capacity(capacity)).await;
             assert!((1..=capacity).contains(&count.unwrap()), "seed {seed}");
             received.extend_from_slice(&buf);
         }
         received
     };
-    let (sent, received) = zip(from.send(parts), receiving).await;
-    assert!(sent.is_ok() && received == all, "seed {seed}");
+    let (sent, received) = zip(sender.send(parts), receiving).await;
+    assert!(sent.is_ok() && received == payload, "seed {seed}");
 }
 
-async fn converse<S: Stream>((client, server): (Opened<S>, Opened<S>), seed: u64, bytes: usize) {
+/// Checks the client's certificate, a transfer in both directions, and `close_notify`.
+async fn converse/*>check_connection*/<S: Stream>(handshakes: (Opened<S>, Opened<S>), seed: u64, bytes: usize) {
+    let (client, server) = handshakes;
     let client = client.unwrap();
     let server = server.unwrap();
     let leaf = Certificate::parse(&server.peer_certificates()[0]).unwrap();
     assert_eq!(leaf.subject, "CN=billing");
-    let there = transfer(&client, &server, seed, bytes);
-    zip(there, transfer(&server, &client, !seed, bytes)).await;
+    let to_server = transfer(&client, &server, seed, bytes);
+    zip(to_server, transfer(&server, &client, !seed, bytes)).await;
     let MaybeTls::Tls(client) = client else {
         panic!("no TLS");
     };
@@ -112,9 +132,9 @@ async fn converse<S: Stream>((client, server): (Opened<S>, Opened<S>), seed: u64
     assert_eq!(server.recv(BytesMut::with_capacity(1)).await.0.unwrap(), 0);
 }
 
-/// Delivers what is sent in pieces of any size, with pauses.
+/// A socket that sends its data in fragments of random sizes, with pauses between them.
 #[derive(Clone)]
-struct Torn(TcpStream, Runtime);
+struct Torn/*>FragmentingStream*/(TcpStream, Runtime);
 
 impl Stream for Torn {
     fn peer_addr(&self) -> std::net::SocketAddr {
@@ -144,11 +164,13 @@ impl Stream for Torn {
     }
 }
 
-async fn torn_conversation(rt: Runtime, seed: u64) {
+/// Checks a connection over fragmenting sockets. `seed` selects the TLS version and the record
+/// size.
+async fn torn_conversation/*>check_fragmented_connection*/(rt: Runtime, seed: u64) {
     let mut options = options(&TestAuthority::new("root"));
     options.0.versions = [Versions::Tls12, Versions::Tls13][seed as usize % 2];
-    let (connector, acceptor) = sides(&options);
-    // Such records are smaller than the messages of a handshake.
+    let TlsConfigs { connector, acceptor } = sides(&options.0, &options.1);
+    // With records of 40 bytes, handshake messages span several records.
     let (record_bytes, bytes) = if seed % 4 < 2 {
         (None, 600_000)
     } else {
@@ -156,17 +178,18 @@ async fn torn_conversation(rt: Runtime, seed: u64) {
     };
     let mut client = Arc::unwrap_or_clone(connector.config());
     let mut server = Arc::unwrap_or_clone(acceptor.config().unwrap());
-    (client.max_fragment_size, server.max_fragment_size) = (record_bytes, record_bytes);
-    // Tickets are messages of the handshake that come while the client sends already.
+    client.max_fragment_size = record_bytes;
+    server.max_fragment_size = record_bytes;
+    // Session tickets are handshake messages that arrive while the client is already sending.
     server.session_storage = rustls::server::ServerSessionMemoryCache::new(4);
     server.send_tls13_tickets = 4;
-    let sides = (
-        Connector::from_config(client),
-        Acceptor::from_config(server),
-    );
-    let (near, far) = sockets(&rt).await;
-    let torn = (Torn(near, rt.clone()), Torn(far, rt.clone()));
-    converse(shake(&rt, &sides, torn).await, seed, bytes).await;
+    let configs = TlsConfigs {
+        connector: Connector::from_config(client),
+        acceptor: Acceptor::from_config(server),
+    };
+    let (client_socket, server_socket) = sockets(&rt).await;
+    let fragmenting = (Torn(client_socket, rt.clone()), Torn(server_socket, rt.clone()));
+    converse(shake(&rt, &configs, fragmenting).await, seed, bytes).await;
 }
 
 #[test]
@@ -183,8 +206,8 @@ fn bytes_arrive_in_order_on_the_real_runtimes() {
         let core = CoreId(0);
         let cpu = None;
         let main = |rt| async move {
-            let sides = sides(&options(&TestAuthority::new("root")));
-            converse(shake(&rt, &sides, sockets(&rt).await).await, 1, 8 << 20).await;
+            let configs = mutual_tls_configs("root");
+            converse(shake(&rt, &configs, sockets(&rt).await).await, 1, 8 << 20).await;
         };
         let plans = vec![CorePlan { core, cpu }];
         let cores = corelog_rt::start(kind, plans, corelog_rt::Options::default(), main);
@@ -192,7 +215,8 @@ fn bytes_arrive_in_order_on_the_real_runtimes() {
     }
 }
 
-/// What the client and the server say after a change of their options. Empty if a byte came through.
+/// Connects with options that `change` has modified, and checks the client's and the server's error
+/// message. An empty string expects success.
 fn check(
     change: impl FnOnce(&TestAuthority, &mut ClientOptions, &mut ServerOptions),
     expected: [&'static str; 2],
@@ -201,14 +225,14 @@ fn check(
     let mut options = options(&authority);
     change(&authority, &mut options.0, &mut options.1);
     simulate(1, |rt| async move {
-        let (client, server) = shake(&rt, &sides(&options), sockets(&rt).await).await;
+        let (client, server) = shake(&rt, &sides(&options.0, &options.1), sockets(&rt).await).await;
         let server = async { server?.send(vec![Bytes::from_static(b"x")]).await }.await;
         let client = async { client?.recv(BytesMut::with_capacity(1)).await.0.map(drop) }.await;
         for (outcome, expected) in [client, server].into_iter().zip(expected) {
-            let said = outcome.map_or_else(|error| explain(&error), |()| String::new());
+            let message = outcome.map_or_else(|error| explain(&error), |()| String::new());
             assert!(
-                said.contains(expected) && said.is_empty() == expected.is_empty(),
-                "{said}"
+                message.contains(expected) && message.is_empty() == expected.is_empty(),
+                "{message}"
             );
         }
     });
@@ -223,7 +247,7 @@ fn foreign_expired_and_missing_certificates_are_refused_with_the_reason() {
             .issue("broker", &["broker"])
             .identity()
     };
-    let old = |authority: &TestAuthority| {
+    let expired = |authority: &TestAuthority| {
         authority
             .issue_until("x", &["broker"], TimestampMs(1000))
             .identity()
@@ -238,11 +262,11 @@ fn foreign_expired_and_missing_certificates_are_refused_with_the_reason() {
         [REFUSES, FOREIGN],
     );
     check(
-        |ca, _, server| server.identity = old(ca),
+        |ca, _, server| server.identity = expired(ca),
         ["expired on 1970-01-01", "has expired"],
     );
     check(
-        |ca, client, _| client.identity = Some(old(ca)),
+        |ca, client, _| client.identity = Some(expired(ca)),
         ["has expired", "expired on 1970-01-01"],
     );
     check(
@@ -257,7 +281,7 @@ fn foreign_expired_and_missing_certificates_are_refused_with_the_reason() {
             expected,
         );
     }
-    // The simulation's clock stands in 2023, and it counts.
+    // This date has passed in real time. The simulated clock applies, which is earlier in 2023.
     let later = TimestampMs(1_700_100_000_000);
     check(
         |ca, _, server| server.identity = ca.issue_until("x", &["broker"], later).identity(),
@@ -287,46 +311,46 @@ fn without_the_check_of_the_name_the_chain_is_still_checked() {
 #[test]
 fn a_replaced_certificate_counts_for_new_connections_and_leaves_old_ones() {
     simulate(1, |rt| async move {
-        let sides = sides(&options(&TestAuthority::new("old")));
-        let before = shake(&rt, &sides, sockets(&rt).await).await;
+        let configs = mutual_tls_configs("old");
+        let old_connection = shake(&rt, &configs, sockets(&rt).await).await;
         let (client, server) = options(&TestAuthority::new("new"));
-        sides.1.replace(&server).unwrap();
-        assert!(shake(&rt, &sides, sockets(&rt).await).await.0.is_err());
-        sides.0.replace(&client).unwrap();
-        converse(shake(&rt, &sides, sockets(&rt).await).await, 1, 100).await;
-        converse(before, 1, 100).await;
+        configs.acceptor.replace(&server).unwrap();
+        assert!(shake(&rt, &configs, sockets(&rt).await).await.0.is_err());
+        configs.connector.replace(&client).unwrap();
+        converse(shake(&rt, &configs, sockets(&rt).await).await, 1, 100).await;
+        converse(old_connection, 1, 100).await;
     });
 }
 
 #[test]
 fn a_plain_client_gets_an_alert_and_a_silent_one_a_deadline() {
     simulate(1, |rt| async move {
-        let (_, acceptor) = sides(&options(&TestAuthority::new("root")));
-        let (near, far) = sockets(&rt).await;
-        near.send(vec![Bytes::from_static(&[0])]).await.unwrap();
-        let error = accept(&rt, &acceptor, far, WAIT).await.err().unwrap();
+        let TlsConfigs { acceptor, .. } = mutual_tls_configs("root");
+        let (client_socket, server_socket) = sockets(&rt).await;
+        client_socket.send(vec![Bytes::from_static(&[0])]).await.unwrap();
+        let error = accept(&rt, &acceptor, server_socket, WAIT).await.err().unwrap();
         assert!(explain(&error).contains("does not speak TLS"));
-        assert!(is_alert(&near.recv(BytesMut::with_capacity(9)).await.1));
-        let (near, far) = sockets(&rt).await;
-        near.send(vec![Bytes::from_static(&[0x16, 3, 1])])
+        assert!(is_alert(&client_socket.recv(BytesMut::with_capacity(9)).await.1));
+        let (client_socket, server_socket) = sockets(&rt).await;
+        client_socket.send(vec![Bytes::from_static(&[0x16, 3, 1])])
             .await
             .unwrap();
-        let error = accept(&rt, &acceptor, far, WAIT).await.err().unwrap();
+        let error = accept(&rt, &acceptor, server_socket, WAIT).await.err().unwrap();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
-        assert_eq!(near.recv(BytesMut::with_capacity(9)).await.0.unwrap(), 0);
+        assert_eq!(client_socket.recv(BytesMut::with_capacity(9)).await.0.unwrap(), 0);
     });
 }
 
 #[test]
 fn a_forged_record_ends_the_stream_for_good() {
     simulate(1, |rt| async move {
-        let sides = sides(&options(&TestAuthority::new("root")));
-        let (near, far) = sockets(&rt).await;
-        let (client, server) = shake(&rt, &sides, (near.clone(), far)).await;
+        let configs = mutual_tls_configs("root");
+        let (client_socket, server_socket) = sockets(&rt).await;
+        let (client, server) = shake(&rt, &configs, (client_socket.clone(), server_socket)).await;
         let client = client.unwrap();
         let server = server.unwrap();
         let forged = [&[0x17, 3, 3, 0, 40][..], &[7; 40]].concat();
-        near.send(vec![forged.into()]).await.unwrap();
+        client_socket.send(vec![forged.into()]).await.unwrap();
         client.send(vec![Bytes::from_static(b"x")]).await.unwrap();
         for _ in 0..2 {
             let (received, _) = server.recv(BytesMut::with_capacity(9)).await;
@@ -339,21 +363,21 @@ fn a_forged_record_ends_the_stream_for_good() {
 #[test]
 fn one_port_serves_clients_with_and_without_tls() {
     simulate(1, |rt| async move {
-        let (connector, acceptor) = sides(&options(&TestAuthority::new("root")));
-        let (near, far) = sockets(&rt).await;
+        let TlsConfigs { connector, acceptor } = mutual_tls_configs("root");
+        let (client_socket, server_socket) = sockets(&rt).await;
         let server = async {
-            let sniffed = sniff(far).await?;
+            let sniffed = sniff(server_socket).await?;
             assert!(sniffed.is_tls());
             sniffed.accept(&rt, &acceptor, WAIT).await
         };
-        let client = connect(&rt, &connector, server_name("broker").unwrap(), near, WAIT);
+        let client = connect(&rt, &connector, server_name("broker").unwrap(), client_socket, WAIT);
         converse(zip(client, server).await, 1, 100).await;
-        let (near, far) = sockets(&rt).await;
-        near.send(vec![Bytes::from_static(b"c")]).await.unwrap();
-        let sniffed = sniff(far).await.unwrap();
+        let (client_socket, server_socket) = sockets(&rt).await;
+        client_socket.send(vec![Bytes::from_static(b"c")]).await.unwrap();
+        let sniffed = sniff(server_socket).await.unwrap();
         assert!(!sniffed.is_tls());
         let plain = sniffed.plain();
         assert_eq!(plain.recv(BytesMut::with_capacity(9)).await.1, "c");
-        transfer(&near, &plain, 1, 100).await;
+        transfer(&client_socket, &plain, 1, 100).await;
     });
 }

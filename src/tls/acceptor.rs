@@ -1,4 +1,4 @@
-//! The server's side of handshakes.
+//! The TLS configuration of a server.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,36 +15,43 @@ use crate::provider::{Versions, provider};
 use crate::trust::Trust;
 use crate::verifiers::Clients;
 
-/// Kafka's `ssl.client.auth`.
+/// Whether a server requests or requires client certificates: Kafka's `ssl.client.auth`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum ClientAuth {
+    /// The server requests no certificate.
     #[default]
     None,
-    /// A client may come without a certificate, but not with one that isn't trusted.
+    /// A certificate is optional, but an untrusted one is refused.
     Requested,
+    /// The client must present a trusted certificate.
     Required,
-    /// Asks for a certificate, and lets any pass whose key the client has. The caller checks the chain. No setting
-    /// gives this.
+    /// The server requests a certificate, and accepts any whose private key the client has. The
+    /// caller must verify the chain. No setting selects this mode.
     Unchecked,
 }
 
+/// The TLS settings of a listener, from which an [`Acceptor`] is built.
 #[derive(Clone, Debug)]
-pub struct ServerOptions {
+pub struct ServerOptions/*>TlsServerOptions*/ {
+    /// The server's private key and certificate chain.
     pub identity: Identity,
     pub client_auth: ClientAuth,
-    /// The authorities of clients. Never the host's: anybody can get a certificate from those.
+    /// The trust store for client certificates. It never defaults to the host's authorities,
+    /// because anybody can get a certificate from those.
     pub trust: Option<Trust>,
-    /// The cluster's authority. The certificates of its members pass the handshake too, and no others that it has signed.
-    pub nodes: Option<Trust>,
+    /// The cluster's certificate authority. Its certificates for member nodes are accepted too, but
+    /// no others that it has signed.
+    pub nodes/*>cluster_authority*/: Option<Trust>,
     pub versions: Versions,
 }
 
-/// What the next handshake uses. Clones share it. A replacement leaves open connections alone.
+/// A server's replaceable TLS configuration. Clones share it. A replacement applies to later
+/// handshakes, and doesn't affect open connections.
 #[derive(Clone)]
 pub struct Acceptor(Arc<RwLock<Option<Arc<ServerConfig>>>>);
 
 impl ServerOptions {
-    /// Asks for no client certificate.
+    /// Creates options for a server that requests no client certificate.
     pub fn new(identity: Identity) -> Self {
         Self {
             identity,
@@ -55,44 +62,48 @@ impl ServerOptions {
         }
     }
 
-    fn config(&self) -> Result<ServerConfig, Error> {
+    fn config/*>build_config*/(&self) -> Result<ServerConfig, Error> {
         let key = SingleCertAndKey::from(self.identity.certified_key());
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&self.versions.enabled())
-            .map_err(|why| Error::new(ErrorKind::Setting, why.to_string()))?
+            .map_err(|error| Error::new(ErrorKind::Setting, error.to_string()))?
             .with_client_cert_verifier(self.verifier()?)
             .with_cert_resolver(Arc::new(key));
-        // No session is resumed, so each connection's certificate is checked against today's clock and trust.
+        // Disable session resumption, so that each connection's certificate is checked against the
+        // current time and trust store.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
     }
 
-    fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    /// Builds the verifier of client certificates for the `client_auth` mode.
+    fn verifier/*>client_verifier*/(&self) -> Result<Arc<dyn ClientCertVerifier>, Error> {
         if self.client_auth == ClientAuth::None {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
         let trust = self.trust.as_ref().ok_or_else(|| {
-            let text =
+            let message =
                 "ssl.client.auth needs the authorities of the clients: set ssl.truststore.location";
-            Error::new(ErrorKind::Setting, text)
+            Error::new(ErrorKind::Setting, message)
         })?;
-        let mut clients = Clients::new(trust);
-        clients.is_required = self.client_auth == ClientAuth::Required;
-        clients.checks_chain = self.client_auth != ClientAuth::Unchecked;
-        clients.nodes.clone_from(&self.nodes);
-        Ok(Arc::new(clients))
+        let mut verifier = Clients::new(trust);
+        verifier.is_required = self.client_auth == ClientAuth::Required;
+        verifier.checks_chain = self.client_auth != ClientAuth::Unchecked;
+        verifier.nodes.clone_from(&self.nodes);
+        Ok(Arc::new(verifier))
     }
 }
 
 impl Acceptor {
+    /// Builds a server's TLS configuration from `options`.
+    ///
     /// # Errors
-    /// Client certificates are asked for, and no authority is trusted.
+    /// If client certificates are requested without a trust store.
     pub fn new(options: &ServerOptions) -> Result<Self, Error> {
         options.config().map(Self::from_config)
     }
 
-    /// Refuses handshakes until it is replaced.
+    /// Creates an acceptor without a configuration, which refuses handshakes until it gets one.
     pub fn pending() -> Self {
         Self(Arc::default())
     }
@@ -101,17 +112,20 @@ impl Acceptor {
         Self(Arc::new(RwLock::new(Some(config.into()))))
     }
 
+    /// Replaces the configuration for later handshakes.
+    ///
     /// # Errors
-    /// As [`Acceptor::new`]. Then nothing has changed.
+    /// The same as for [`Acceptor::new`]. The old configuration then stays in use.
     pub fn replace(&self, options: &ServerOptions) -> Result<(), Error> {
         options.config().map(|config| self.replace_config(config))
     }
 
+    /// Uses `config` for later handshakes.
     pub fn replace_config(&self, config: impl Into<Arc<ServerConfig>>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(config.into());
     }
 
-    /// None while it is pending.
+    /// Returns the current configuration, or `None` if a pending acceptor has none yet.
     pub fn config(&self) -> Option<Arc<ServerConfig>> {
         self.0
             .read()

@@ -1,4 +1,4 @@
-//! What a certificate says. Nothing here checks a signature.
+//! Parses the names and dates of X.509 certificates. Nothing here verifies a signature.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -14,33 +14,45 @@ use x509_cert::time::Time;
 
 use crate::error::{Error, ErrorKind};
 
+/// The names, validity period and public key of an X.509 certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Certificate {
-    /// In the form of RFC 2253, as Java prints it. So ACLs that were written for Kafka name the same client.
+pub struct Certificate/*>CertificateInfo*/ {
+    /// The subject in the form of RFC 2253, exactly as Java prints it. So ACLs that were written
+    /// for Kafka match the same client.
     pub subject: String,
+    /// The issuer's name, in the same form as the subject.
     pub issuer: String,
+    /// The start of the validity period (inclusive).
     pub not_before: TimestampMs,
-    /// Inclusive.
+    /// The end of the validity period (inclusive).
     pub not_after: TimestampMs,
+    /// The DNS names among the subject alternative names.
     pub dns_names: Vec<String>,
-    pub addresses: Vec<IpAddr>,
+    /// The IP addresses among the subject alternative names.
+    pub addresses/*>ip_addresses*/: Vec<IpAddr>,
+    /// The URIs among the subject alternative names.
     pub uris: Vec<String>,
+    /// Whether the certificate is older than X.509 version 3, which rustls requires.
     pub(crate) is_version_1: bool,
-    /// SubjectPublicKeyInfo, in DER.
+    /// The SubjectPublicKeyInfo, in DER.
     pub(crate) public_key: Vec<u8>,
 }
 
 impl Certificate {
+    /// Parses a certificate in DER, without verifying it.
+    ///
     /// # Errors
-    /// The bytes are no certificate.
+    /// If the bytes are not a certificate.
     pub fn parse(der: &[u8]) -> Result<Self, Error> {
-        Self::decode(der).map_err(|why| Error::format(format!("a certificate is corrupt ({why})")))
+        Self::decode(der).map_err(|error| Error::format(format!("a certificate is corrupt ({error})")))
     }
 
+    /// Checks that `now` is within the certificate's validity period.
+    ///
     /// # Errors
-    /// It is not valid at that time.
+    /// If the certificate has expired, or is not valid yet.
     pub fn check_valid(&self, now: TimestampMs) -> Result<(), Error> {
-        let why = if now > self.not_after {
+        let problem = if now > self.not_after {
             format!("expired on {}: renew it", date(self.not_after))
         } else if now < self.not_before {
             let start = date(self.not_before);
@@ -48,19 +60,20 @@ impl Certificate {
         } else {
             return Ok(());
         };
-        let text = format!("the certificate of {} {why}", self.subject);
-        Err(Error::new(ErrorKind::Expired, text))
+        let message = format!("the certificate of {} {problem}", self.subject);
+        Err(Error::new(ErrorKind::Expired, message))
     }
 
+    /// Extracts the fields from a certificate in DER, and returns the library's error on failure.
     fn decode(der: &[u8]) -> x509_cert::der::Result<Self> {
-        let whole = x509_cert::Certificate::from_der(der)?;
-        let signed = whole.tbs_certificate();
-        let at = |time: Time| timestamp(time.to_unix_duration());
+        let x509 = x509_cert::Certificate::from_der(der)?;
+        let signed = x509.tbs_certificate();
+        let to_timestamp = |time: Time| timestamp(time.to_unix_duration());
         let mut certificate = Self {
             subject: rfc2253(signed.subject())?,
             issuer: rfc2253(signed.issuer())?,
-            not_before: at(signed.validity().not_before),
-            not_after: at(signed.validity().not_after),
+            not_before: to_timestamp(signed.validity().not_before),
+            not_after: to_timestamp(signed.validity().not_after),
             dns_names: Vec::new(),
             addresses: Vec::new(),
             uris: Vec::new(),
@@ -84,41 +97,46 @@ impl Certificate {
     }
 }
 
-/// The host's clock.
+/// Returns the current time of the operating system's clock.
 pub fn now() -> TimestampMs {
     timestamp(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
-/// Such as `2027-01-31 12:00:00 UTC`.
-pub fn date(at: TimestampMs) -> String {
-    let seconds = u64::try_from(at.0 / 1000).unwrap_or(0);
+/// Formats a timestamp like `2027-01-31 12:00:00 UTC`.
+pub fn date/*>format_date*/(time_ms: TimestampMs) -> String {
+    let seconds = u64::try_from(time_ms.0 / 1000).unwrap_or(0);
     let time = DateTime::from_unix_duration(Duration::from_secs(seconds));
     let text = time.unwrap_or(DateTime::INFINITY).to_string();
     text.replace('T', " ").replace('Z', " UTC")
 }
 
-fn timestamp(since_1970: Duration) -> TimestampMs {
+fn timestamp/*>timestamp_from_unix*/(since_1970: Duration) -> TimestampMs {
     TimestampMs(i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX))
 }
 
-fn address(octets: &[u8]) -> Option<IpAddr> {
+/// Converts 4 or 16 bytes to an IP address.
+fn address/*>ip_from_octets*/(octets: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from))
         .ok()
 }
 
-/// As `X500Principal.getName()`. The library's own form differs in keywords and escapes.
-fn rfc2253(name: &Name) -> x509_cert::der::Result<String> {
+/// Formats a distinguished name like Java's `X500Principal.getName()`. The format of `x509_cert`
+/// differs in keywords and escapes.
+fn rfc2253/*>format_rfc2253*/(name: &Name) -> x509_cert::der::Result<String> {
     let mut parts = Vec::new();
     for part in name.iter_rdn() {
         let attributes: Result<Vec<String>, _> = part.iter().map(attribute).collect();
         parts.push(attributes?.join("+"));
     }
+    // RFC 2253 lists the parts in the reverse of their encoded order.
     parts.reverse();
     Ok(parts.join(","))
 }
 
-fn attribute(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result<String> {
+/// Formats one attribute of a distinguished name, such as `CN=broker`. If the type has no keyword
+/// or the value is not text, the value is `#` and its DER in hex.
+fn attribute/*>format_attribute*/(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result<String> {
     const KEYWORDS: [(&str, &str); 9] = [
         ("2.5.4.3", "CN"),
         ("2.5.4.6", "C"),
@@ -131,7 +149,7 @@ fn attribute(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result<String
         ("0.9.2342.19200300.100.1.25", "DC"),
     ];
     let oid = attribute.oid.to_string();
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid);
+    let keyword = KEYWORDS.iter().find(|(keyword_oid, _)| *keyword_oid == oid);
     let keyword = keyword.map(|(_, keyword)| *keyword);
     let value = &attribute.value;
     if let (Some(keyword), Some(text)) = (keyword, text(value.tag(), value.value())) {
@@ -144,8 +162,9 @@ fn attribute(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result<String
     Ok(text)
 }
 
-/// None for what is no text. A lossy conversion would give two subjects the same name.
-fn text(tag: Tag, bytes: &[u8]) -> Option<String> {
+/// Decodes an ASN.1 string. Returns `None` if it is not valid text, because a lossy conversion
+/// could give two subjects the same name.
+fn text/*>decode_asn1_string*/(tag: Tag, bytes: &[u8]) -> Option<String> {
     match tag {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => {
             String::from_utf8(bytes.to_vec()).ok()
@@ -160,20 +179,22 @@ fn text(tag: Tag, bytes: &[u8]) -> Option<String> {
     }
 }
 
-fn escaped(text: &str) -> String {
+/// Escapes the special characters and the leading and trailing blanks of a value in a distinguished
+/// name, as Java does.
+fn escaped/*>escape_attribute_value*/(text: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
-    let inner =
+    let trimmed_range =
         text.len() - text.trim_start_matches(BLANKS).len()..text.trim_end_matches(BLANKS).len();
     let mut escaped = String::new();
-    for (position, letter) in text.char_indices() {
-        if letter == '\0' {
+    for (position, character) in text.char_indices() {
+        if character == '\0' {
             escaped.push_str("\\00");
             continue;
         }
-        if ",=+<>#;\"\\".contains(letter) || !inner.contains(&position) {
+        if ",=+<>#;\"\\".contains(character) || !trimmed_range.contains(&position) {
             escaped.push('\\');
         }
-        escaped.push(letter);
+        escaped.push(character);
     }
     escaped
 }
@@ -185,7 +206,7 @@ mod tests {
 
     use super::*;
 
-    fn names() -> Certificate {
+    fn names/*>certificate_with_unusual_names*/() -> Certificate {
         let der = CertificateDer::from_pem_slice(include_bytes!("fixtures/names.pem"));
         Certificate::parse(&der.unwrap()).unwrap()
     }
@@ -204,7 +225,7 @@ mod tests {
     #[test]
     fn a_certificate_is_valid_between_its_dates() {
         let certificate = names();
-        let check = |at: i64| certificate.check_valid(TimestampMs(at));
+        let check = |time_ms: i64| certificate.check_valid(TimestampMs(time_ms));
         let first = certificate.not_before.0;
         let last = certificate.not_after.0;
         assert_eq!((check(first), check(last)), (Ok(()), Ok(())));

@@ -1,4 +1,4 @@
-//! The client's side of handshakes.
+//! The TLS configuration of a client.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -22,23 +22,27 @@ pub enum HostNameCheck {
     Off,
 }
 
+/// The TLS settings of a client, from which a [`Connector`] is built.
 #[derive(Clone, Default, Debug)]
-pub struct ClientOptions {
-    /// None for the host's authorities.
+pub struct ClientOptions/*>TlsClientOptions*/ {
+    /// The trust store for server certificates. If `None`, the host's authorities are trusted.
     pub trust: Option<Trust>,
-    /// Shown to a server that asks for a certificate.
+    /// The key and certificate to present if the server requests a client certificate.
     pub identity: Option<Identity>,
     pub host_name_check: HostNameCheck,
     pub versions: Versions,
 }
 
-/// What the next handshake uses. Clones share it. A replacement leaves open connections alone.
+/// A client's replaceable TLS configuration. Clones share it. A replacement applies to later
+/// handshakes, and doesn't affect open connections.
 #[derive(Clone)]
 pub struct Connector(Arc<RwLock<Arc<ClientConfig>>>);
 
 impl Connector {
+    /// Builds a client's TLS configuration from `options`.
+    ///
     /// # Errors
-    /// No authority is named, and the host has none.
+    /// If no trust store is given, and the host has no certificate authorities.
     pub fn new(options: &ClientOptions) -> Result<Self, Error> {
         options.config().map(Self::from_config)
     }
@@ -47,44 +51,49 @@ impl Connector {
         Self(Arc::new(RwLock::new(config.into())))
     }
 
+    /// Replaces the configuration for later handshakes.
+    ///
     /// # Errors
-    /// As [`Connector::new`]. Then nothing has changed.
+    /// The same as for [`Connector::new`]. The old configuration then stays in use.
     pub fn replace(&self, options: &ClientOptions) -> Result<(), Error> {
         options.config().map(|config| self.replace_config(config))
     }
 
+    /// Uses `config` for later handshakes.
     pub fn replace_config(&self, config: impl Into<Arc<ClientConfig>>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = config.into();
     }
 
+    /// Returns the current configuration.
     pub fn config(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// The name that a server's certificate must have. An IPv6 address may stand in brackets.
+/// Converts `host` to the name that the server's certificate must have. An IPv6 address may be in
+/// brackets.
 ///
 /// # Errors
-/// It is neither a host name nor an address.
+/// If `host` is neither a host name nor an IP address.
 pub fn server_name(host: &str) -> Result<ServerName<'static>, Error> {
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    ServerName::try_from(bare.to_owned()).map_err(|_| {
-        let text = format!("{host:?} is no name or address that a certificate can have");
-        Error::new(ErrorKind::Setting, text)
+    let unbracketed = host.trim_start_matches('[').trim_end_matches(']');
+    ServerName::try_from(unbracketed.to_owned()).map_err(|_| {
+        let message = format!("{host:?} is not a host name or address that a certificate can have");
+        Error::new(ErrorKind::Setting, message)
     })
 }
 
 impl ClientOptions {
-    fn config(&self) -> Result<ClientConfig, Error> {
-        let servers = Servers {
+    fn config/*>build_config*/(&self) -> Result<ClientConfig, Error> {
+        let verifier = Servers {
             trust: self.trust.clone().map_or_else(Trust::of_host, Ok)?,
             checks_name: self.host_name_check == HostNameCheck::On,
         };
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&self.versions.enabled())
-            .map_err(|why| Error::new(ErrorKind::Setting, why.to_string()))?
+            .map_err(|error| Error::new(ErrorKind::Setting, error.to_string()))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(servers));
+            .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match &self.identity {
             Some(identity) => {
                 let key = SingleCertAndKey::from(identity.certified_key());

@@ -1,49 +1,52 @@
-//! Why keys, certificates or their settings can't be used.
+//! The error type of this crate.
 
 use std::fmt;
 
-/// Prints as one sentence with the remedy. It never holds a secret.
+/// The reason why a key, a certificate or a TLS setting can't be used. It is displayed as one
+/// sentence with the remedy, and never contains a secret.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
     kind: ErrorKind,
-    text: String,
+    text/*>message*/: String,
 }
 
+/// The category of a TLS configuration [`Error`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ErrorKind {
     /// A file can't be read.
     Unreadable,
-    /// The content is cut short, corrupt, or of a kind that isn't supported.
+    /// The content is truncated, corrupt, or in an unsupported format.
     Format,
     /// A password is missing or wrong.
     Password,
     /// No certificate belongs to the key.
     KeyMismatch,
-    /// A certificate is not valid any more, or not yet.
+    /// A certificate has expired, or is not valid yet.
     Expired,
     /// A certificate is of X.509 version 1, which rustls refuses.
     Version1,
-    /// A setting has a wrong value, or lacks another one.
+    /// A setting has an invalid value, or requires another setting that is missing.
     Setting,
 }
 
 impl Error {
-    pub fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        let text = text.into();
-        Self { kind, text }
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { kind, text: message }
     }
 
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 
-    pub(crate) fn format(text: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Format, text)
+    /// Creates an error of the kind [`ErrorKind::Format`].
+    pub(crate) fn format/*>invalid_format*/(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Format, message)
     }
 
-    /// Puts the file or the setting in front.
-    pub(crate) fn at(self, place: impl fmt::Display) -> Self {
-        Self::new(self.kind, format!("{place}: {}", self.text))
+    /// Prefixes the message with the file or the setting that caused the error.
+    pub(crate) fn at/*>with_origin*/(self, origin: impl fmt::Display) -> Self {
+        Self::new(self.kind, format!("{origin}: {}", self.text))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Failed handshakes, in words that fit either side.
+//! Recognizes and explains failed TLS handshakes. The messages suit both clients and servers.
 
 use std::io;
 
@@ -9,27 +9,36 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use crate::certificate::date;
 use crate::identity::VERSION_1_REMEDY;
 
-/// Whether a connection's first bytes are those of a TLS client.
+/// The first byte of a TLS alert record.
+const CONTENT_TYPE_ALERT: u8 = 0x15;
+/// The first byte of a TLS handshake record.
+const CONTENT_TYPE_HANDSHAKE: u8 = 0x16;
+/// The second byte of every TLS record.
+const MAJOR_VERSION: u8 = 0x03;
+
+/// Returns whether a connection's first bytes start a TLS handshake.
 pub fn starts_handshake(first_bytes: &[u8]) -> bool {
-    first_bytes.starts_with(&[0x16, 0x03])
+    first_bytes.starts_with(&[CONTENT_TYPE_HANDSHAKE, MAJOR_VERSION])
 }
 
-/// Whether a connection's first bytes are a TLS alert, which is what a TLS listener answers a plain client.
+/// Returns whether a connection's first bytes are a TLS alert, which a TLS listener sends to a
+/// plaintext client.
 pub fn is_alert(first_bytes: &[u8]) -> bool {
-    first_bytes.starts_with(&[0x15, 0x03])
+    first_bytes.starts_with(&[CONTENT_TYPE_ALERT, MAJOR_VERSION])
 }
 
-/// Whether one side has refused the other. Another try won't help, unlike after a failure of the network.
+/// Returns whether `error` comes from TLS, because one side refused the other. Unlike after a
+/// network failure, a retry won't help.
 pub fn is_tls_error(error: &io::Error) -> bool {
     inner(error).is_some()
 }
 
-/// What went wrong, with the remedy if one is known.
-pub fn explain(error: &io::Error) -> String {
+/// Describes the error of a TLS connection for a user, with the remedy if one is known.
+pub fn explain/*>explain_error*/(error: &io::Error) -> String {
     match inner(error) {
         None => error.to_string(),
-        Some(rustls::Error::InvalidCertificate(why)) => {
-            format!("the other side's certificate {}", of_certificate(why))
+        Some(rustls::Error::InvalidCertificate(reason)) => {
+            format!("the other side's certificate {}", of_certificate(reason))
         }
         Some(rustls::Error::AlertReceived(alert)) => of_alert(*alert),
         Some(rustls::Error::NoCertificatesPresented) => {
@@ -38,38 +47,41 @@ pub fn explain(error: &io::Error) -> String {
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             "the other side does not speak TLS: check the port and security.protocol".into()
         }
-        Some(rustls::Error::PeerIncompatible(why)) => format!("{INCOMPATIBLE} ({why:?})"),
+        Some(rustls::Error::PeerIncompatible(reason)) => format!("{INCOMPATIBLE} ({reason:?})"),
         Some(other) => other.to_string(),
     }
 }
 
+/// The message for two sides that share no TLS version or cipher.
 const INCOMPATIBLE: &str = "the two sides have no TLS version or cipher in common: enable TLSv1.2 or TLSv1.3 with AES-GCM on both";
 
-fn inner(error: &io::Error) -> Option<&rustls::Error> {
+fn inner/*>as_rustls_error*/(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
-fn of_certificate(why: &CertificateError) -> String {
-    let day = |time: &UnixTime| {
+/// Describes why a certificate was refused. The text is meant to follow "the other side's
+/// certificate".
+fn of_certificate/*>explain_certificate_error*/(reason: &CertificateError) -> String {
+    let format_time = |time: &UnixTime| {
         let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
         date(TimestampMs(seconds.saturating_mul(1000)))
     };
-    // rustls passes these on from its verifier, and has no names of its own for them.
-    let is = |name: &str| matches!(why, CertificateError::Other(other) if format!("{other:?}").contains(name));
-    match why {
+    // rustls has no variants for these errors of webpki, so they are matched by their debug output.
+    let is_webpki_error = |name: &str| matches!(reason, CertificateError::Other(other) if format!("{other:?}").contains(name));
+    match reason {
         _ if matches!(
-            why,
+            reason,
             CertificateError::UnknownIssuer | CertificateError::BadSignature
-        ) || is("EndEntityUsedAsCa") =>
+        ) || is_webpki_error("EndEntityUsedAsCa") =>
         {
             "is not signed by a trusted authority: add its authority to ssl.truststore.location"
                 .into()
         }
         CertificateError::ExpiredContext { not_after, .. } => {
-            format!("expired on {}: renew it", day(not_after))
+            format!("expired on {}: renew it", format_time(not_after))
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
-            format!("is not valid before {}: check both clocks", day(not_before))
+            format!("is not valid before {}: check both clocks", format_time(not_before))
         }
         CertificateError::NotValidForNameContext {
             expected,
@@ -86,21 +98,22 @@ fn of_certificate(why: &CertificateError) -> String {
         CertificateError::InvalidPurposeContext { required, .. } => {
             format!("is not meant for {required}: issue it with that extendedKeyUsage")
         }
-        _ if is("UnsupportedCertVersion") => format!("is X.509 version 1: {VERSION_1_REMEDY}"),
-        _ if is("CaUsedAsEndEntity") => {
+        _ if is_webpki_error("UnsupportedCertVersion") => format!("is X.509 version 1: {VERSION_1_REMEDY}"),
+        _ if is_webpki_error("CaUsedAsEndEntity") => {
             "is that of an authority: issue one with basicConstraints=CA:FALSE".into()
         }
         other => format!("is refused: {other}"),
     }
 }
 
-fn of_alert(alert: AlertDescription) -> String {
+/// Describes a TLS alert that the peer sent, with the remedy if one is known.
+fn of_alert/*>explain_alert*/(alert: AlertDescription) -> String {
     match alert {
         AlertDescription::CertificateRequired => {
             "the other side requires a certificate: set ssl.keystore.location".into()
         }
         AlertDescription::CertificateExpired => {
-            "the other side says that this side's certificate has expired: renew it, or check both clocks".into()
+            "the other side reports that this side's certificate has expired: renew it, or check both clocks".into()
         }
         AlertDescription::UnknownCA
         | AlertDescription::BadCertificate
@@ -111,6 +124,6 @@ fn of_alert(alert: AlertDescription) -> String {
              and a server's certificate must name the host"
         ),
         AlertDescription::ProtocolVersion => INCOMPATIBLE.into(),
-        other => format!("the other side has ended the handshake ({other:?}): its log says why"),
+        other => format!("the other side has ended the handshake ({other:?}): see its log for the reason"),
     }
 }

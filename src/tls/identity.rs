@@ -14,22 +14,24 @@ use crate::error::{Error, ErrorKind};
 use crate::formats::{self, Contents, Request};
 use crate::provider::provider;
 
+/// The advice for a certificate of X.509 version 1, which rustls refuses.
 pub(crate) const VERSION_1_REMEDY: &str = "sign it again with an extension, such as \
     `openssl x509 -req … -extfile <(echo subjectAltName=DNS:HOST)`";
 
-/// What one side of a connection shows to the other. Cheap to clone.
+/// A private key with its certificate chain, with which one side of a TLS connection authenticates
+/// itself. Cheap to clone.
 #[derive(Clone)]
-pub struct Identity {
+pub struct Identity/*>KeyWithChain*/ {
     key: Arc<CertifiedKey>,
-    /// In the order of the chain. Never empty.
+    /// The parsed certificates of the chain, leaf first. Never empty.
     certificates: Arc<[Certificate]>,
 }
 
 impl Identity {
-    /// From one text with the key and the certificates, in any order.
+    /// Parses PEM text that contains the key and the certificates, in any order.
     ///
     /// # Errors
-    /// As [`Identity::from_der`]; the password doesn't fit.
+    /// The same as for [`Identity::from_der`], or if the password is missing or wrong.
     pub fn from_pem(pem: &[u8], password: Option<&SecretString>) -> Result<Self, Error> {
         let request = Request::Keys {
             store_password: None,
@@ -38,8 +40,11 @@ impl Identity {
         Self::assemble(formats::read(pem, request)?)
     }
 
+    /// Creates an identity from a key and its certificates, in any order.
+    ///
     /// # Errors
-    /// The key is of a kind that isn't supported, no certificate belongs to it, or one is of version 1.
+    /// If the key type is not supported, no certificate matches the key, or a certificate has X.509
+    /// version 1.
     pub fn from_der(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -50,26 +55,29 @@ impl Identity {
         })
     }
 
-    /// The certificate of the key.
+    /// Returns the leaf certificate, which belongs to the private key.
     pub fn certificate(&self) -> &Certificate {
         &self.certificates[0]
     }
 
-    /// The certificate of the key, then each one's issuer.
+    /// Returns the parsed chain: the leaf, then the issuer of each certificate.
     pub fn certificates(&self) -> &[Certificate] {
         &self.certificates
     }
 
+    /// Returns the certificate chain in DER, leaf first.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.key.cert
     }
 
+    /// Returns the key and the chain in the form that rustls uses.
     pub fn certified_key(&self) -> Arc<CertifiedKey> {
         Arc::clone(&self.key)
     }
 
-    /// Whether a client that connects to this host accepts the certificate's names.
-    pub fn names(&self, host: &str) -> bool {
+    /// Returns whether the leaf certificate passes the host name check of a client that connects to
+    /// `host`.
+    pub fn names/*>matches_host*/(&self, host: &str) -> bool {
         match (
             ParsedCertificate::try_from(&self.key.cert[0]),
             ServerName::try_from(host),
@@ -79,50 +87,54 @@ impl Identity {
         }
     }
 
-    /// Looks only at the certificate of the key: the other side may know a newer one of an authority.
+    /// Checks the validity period of the leaf certificate. Issuers are not checked, because the
+    /// peer may have newer certificates for them.
     ///
     /// # Errors
-    /// It is not valid at that time.
+    /// If the leaf has expired, or is not valid yet.
     pub fn check_valid(&self, now: TimestampMs) -> Result<(), Error> {
         self.certificate().check_valid(now)
     }
 
-    /// Takes the first key that has a certificate. A store may also hold certificates that belong to no key.
-    pub(crate) fn assemble(contents: Contents) -> Result<Self, Error> {
+    /// Creates an identity from the first key in a store that has a certificate. Certificates
+    /// outside its chain are ignored.
+    pub(crate) fn assemble/*>from_store*/(contents: Contents) -> Result<Self, Error> {
         let parse = |der: CertificateDer<'static>| Ok((Certificate::parse(&der)?, der));
         let parsed = contents.certificates.into_iter().map(parse);
-        let mut all: Vec<_> = parsed.collect::<Result<_, Error>>()?;
-        let mut refusal = Error::format("there is no private key: is this a trust store?");
+        let mut certificates: Vec<_> = parsed.collect::<Result<_, Error>>()?;
+        let mut last_error = Error::format("there is no private key: is this a trust store?");
         for key in contents.keys {
-            match find_leaf(key, &all) {
-                Ok((key, leaf)) => return Self::chained(key, all.remove(leaf), all),
-                Err(why) => refusal = why,
+            match find_leaf(key, &certificates) {
+                Ok((key, leaf_index)) => return Self::chained(key, certificates.remove(leaf_index), certificates),
+                Err(error) => last_error = error,
             }
         }
-        Err(refusal)
+        Err(last_error)
     }
 
-    fn chained(
+    /// Creates an identity whose chain starts at `leaf` and follows the issuer names through
+    /// `candidates`.
+    fn chained/*>from_leaf*/(
         key: Arc<dyn SigningKey>,
         leaf: Parsed,
-        mut rest: Vec<Parsed>,
+        mut candidates: Vec<Parsed>,
     ) -> Result<Self, Error> {
         let mut chain = vec![leaf];
         while let Some((last, _)) = chain.last()
             && last.issuer != last.subject
-            && let Some(next) = rest.iter().position(|(one, _)| one.subject == last.issuer)
+            && let Some(issuer_index) = candidates.iter().position(|(certificate, _)| certificate.subject == last.issuer)
         {
-            chain.push(rest.remove(next));
+            chain.push(candidates.remove(issuer_index));
         }
         // The other side has the root already, so its version doesn't matter.
-        let old = chain.iter().enumerate().find(|(index, (one, _))| {
-            one.is_version_1 && (*index == 0 || one.issuer != one.subject)
+        let version_1 = chain.iter().enumerate().find(|(index, (certificate, _))| {
+            certificate.is_version_1 && (*index == 0 || certificate.issuer != certificate.subject)
         });
-        if let Some((_, (old, _))) = old {
-            let subject = &old.subject;
-            let text =
+        if let Some((_, (version_1, _))) = version_1 {
+            let subject = &version_1.subject;
+            let message =
                 format!("the certificate of {subject} is X.509 version 1: {VERSION_1_REMEDY}");
-            return Err(Error::new(ErrorKind::Version1, text));
+            return Err(Error::new(ErrorKind::Version1, message));
         }
         let (certificates, chain): (Vec<_>, Vec<_>) = chain.into_iter().unzip();
         Ok(Self {
@@ -132,12 +144,14 @@ impl Identity {
     }
 }
 
-type Parsed = (Certificate, CertificateDer<'static>);
+/// A parsed certificate together with its encoding.
+type Parsed/*>CertificateWithDer*/ = (Certificate, CertificateDer<'static>);
 
-/// The key, and the index of its certificate. After a renewal there may be two: the one that lasts longer counts.
+/// Loads `key`, and returns it with the index of its certificate. If several certificates match, as
+/// after a renewal, the one that expires last is chosen.
 fn find_leaf(
     key: PrivateKeyDer<'static>,
-    all: &[Parsed],
+    certificates: &[Parsed],
 ) -> Result<(Arc<dyn SigningKey>, usize), Error> {
     let key = provider().key_provider.load_private_key(key).map_err(|_| {
         Error::format(
@@ -145,10 +159,10 @@ fn find_leaf(
              ECDSA or Ed25519 (`keytool -genkeypair -keyalg RSA`)",
         )
     })?;
-    let public = key.public_key().map(|public| public.to_vec());
-    let own = all.iter().enumerate();
-    let own = own.filter(|(_, (one, _))| Some(&one.public_key) == public.as_ref());
-    match (own.max_by_key(|(_, (one, _))| one.not_after), all.first()) {
+    let public_key = key.public_key().map(|public_key| public_key.to_vec());
+    let matching = certificates.iter().enumerate();
+    let matching = matching.filter(|(_, (certificate, _))| Some(&certificate.public_key) == public_key.as_ref());
+    match (matching.max_by_key(|(_, (certificate, _))| certificate.not_after), certificates.first()) {
         (Some((index, _)), _) => Ok((key, index)),
         (None, None) => Err(Error::format("there is a key, but no certificate")),
         (None, Some((first, _))) => Err(Error::new(

@@ -1,13 +1,13 @@
-//! From a pattern of `java.util.regex` to one of the regex crate with the same meaning.
+//! Translates a pattern of `java.util.regex` into an equivalent one for the regex crate.
 //!
-//! In Java, `\w`, `\p{Alpha}` and `(?i)` know only ASCII unless a flag says otherwise, and more characters stand for
-//! themselves. The regex crate matches in linear time, so it has no look-around, atomic groups or back references. A
-//! possessive quantifier becomes a greedy one.
+//! In Java, `\w`, `\p{Alpha}` and `(?i)` cover only ASCII unless a flag enables Unicode, and more
+//! characters are literals. The regex crate matches in linear time, so it has no look-around,
+//! atomic groups or back references. A possessive quantifier becomes a greedy one.
 
 use std::ops::RangeInclusive;
 
-/// The names of `\p{…}` that mean ASCII, each with its set under `(?U)`.
-const POSIX: [(&str, &str); 13] = [
+/// The `\p{…}` classes that cover only ASCII in Java, each with its Unicode set under `(?U)`.
+const POSIX/*>POSIX_CLASSES*/: [(&str, &str); 13] = [
     ("ASCII", r"[:ascii:]"),
     ("Alnum", r"\p{Alphabetic}\d"),
     ("Alpha", r"\p{Alphabetic}"),
@@ -22,85 +22,98 @@ const POSIX: [(&str, &str); 13] = [
     ("Upper", r"\p{Uppercase}"),
     ("XDigit", r"\d\p{Hex_Digit}"),
 ];
+/// The characters that Java's `\v` matches, as the contents of a character class.
 const VERTICAL_SPACE: &str = r"\n-\r\x85\u2028\u2029";
-/// Of groups and classes within each other.
-const DEPTH_MAX: usize = 50;
+/// The deepest permitted nesting of groups and character classes.
+const DEPTH_MAX/*>NESTING_DEPTH_MAX*/: usize = 50;
 
+/// Translates a Java regular expression into the syntax of the regex crate.
+///
 /// # Errors
-/// What can't be read, in a few words.
-pub(crate) fn translate(java: &str) -> Result<String, String> {
-    let java = without_quotes(java);
-    let mut reader = Reader {
-        rest: &java,
+/// A short description of the invalid or unsupported construct.
+pub(crate) fn translate(java_pattern: &str) -> Result<String, String> {
+    let java_pattern = without_quotes(java_pattern);
+    let mut translator = Reader {
+        rest: &java_pattern,
         flags: String::new(),
     };
-    let ours = reader.sequence(0)?;
-    if reader.rest.is_empty() {
-        Ok(ours)
+    let translated = translator.sequence(0)?;
+    if translator.rest.is_empty() {
+        Ok(translated)
     } else {
         Err("unopened group".into())
     }
 }
 
-struct Reader<'a> {
+/// A recursive-descent parser that reads a Java pattern and emits the syntax of the regex crate.
+struct Reader/*>PatternTranslator*/<'a> {
+    /// The part of the pattern that is not read yet.
     rest: &'a str,
-    /// The letters of those that are on.
+    /// The letters of the inline flags that are currently on, such as `i` after `(?i)`.
     flags: String,
 }
 
-enum Item {
-    Letter(char),
-    /// As the regex crate writes it.
-    Other(String),
+/// A single character or escape sequence of a pattern.
+enum Item/*>PatternAtom*/ {
+    /// A character that matches itself.
+    Letter/*>Literal*/(char),
+    /// A character class or an assertion, in the syntax of the regex crate.
+    Other/*>Translated*/(String),
 }
 
 impl<'a> Reader<'a> {
-    /// Up to the end of the pattern or of the group.
-    fn sequence(&mut self, depth: usize) -> Result<String, String> {
-        let mut ours = String::new();
+    /// Translates up to the end of the pattern or of the current group.
+    fn sequence/*>translate_sequence*/(&mut self, depth: usize) -> Result<String, String> {
+        let mut translated = String::new();
         loop {
             self.skip_comments();
             if self.rest.is_empty() || self.rest.starts_with(')') {
-                return Ok(ours);
+                return Ok(translated);
             }
-            ours += &match self.letter()? {
+            translated += &match self.letter()? {
                 '(' => self.group(deeper(depth)?)?,
                 '[' => self.class(depth).map(|class| self.folded(class))?,
                 '{' => self
                     .until('}')
                     .map(|count| self.quantifier(format!("{{{count}}}")))?,
-                sign @ ('*' | '+' | '?') => self.quantifier(sign.into()),
+                symbol @ ('*' | '+' | '?') => self.quantifier(symbol.into()),
                 '.' if self.has('s') => "(?s:.)".into(),
+                // Unless `(?d)` is on, Java's dot excludes more line terminators than the regex
+                // crate's.
                 '.' if !self.has('d') => r"[^\n\r\x85\u2028\u2029]".into(),
-                sign @ ('^' | '$') if self.has('m') => format!("(?mR:{sign})"),
-                sign @ ('.' | '^' | '$' | '|') => sign.into(),
+                symbol @ ('^' | '$') if self.has('m') => format!("(?mR:{symbol})"),
+                symbol @ ('.' | '^' | '$' | '|') => symbol.into(),
                 first => match self.item(first)? {
-                    Item::Letter(one) => self.folded(format!("[{}]", self.range(one..=one))),
+                    Item::Letter(character) => self.folded(format!("[{}]", self.range(character..=character))),
                     Item::Other(text) => text,
                 },
             };
         }
     }
 
-    fn quantifier(&mut self, sign: String) -> String {
+    /// Consumes the suffix of the quantifier `symbol`, and returns the translation. A lazy `?` is
+    /// kept, and a possessive `+` is dropped.
+    fn quantifier/*>finish_quantifier*/(&mut self, symbol: String) -> String {
         if !self.take("+") && self.take("?") {
-            sign + "?"
+            symbol + "?"
         } else {
-            sign
+            symbol
         }
     }
 
-    fn group(&mut self, depth: usize) -> Result<String, String> {
+    /// Translates a group whose opening parenthesis was just read.
+    fn group/*>translate_group*/(&mut self, depth: usize) -> Result<String, String> {
         if ["?=", "?!", "?<=", "?<!", "?>"]
             .iter()
-            .any(|start| self.rest.starts_with(start))
+            .any(|prefix| self.rest.starts_with(prefix))
         {
             return Err("look-around and atomic groups are not supported".into());
         }
-        let outer = self.flags.clone();
-        let kind = if self.take("?<") || self.take("?P<") {
+        let outer_flags = self.flags.clone();
+        let group_prefix = if self.take("?<") || self.take("?P<") {
             format!("?<{}>", self.until('>')?)
         } else if self.take("?") {
+            // `(?i)` is not a group. Its flags stay on until the enclosing group ends.
             if self.set_flags()? == ')' {
                 return Ok(String::new());
             }
@@ -110,12 +123,12 @@ impl<'a> Reader<'a> {
         };
         let inner = self.sequence(depth)?;
         self.until(')')?;
-        self.flags = outer;
-        Ok(format!("({kind}{inner})"))
+        self.flags = outer_flags;
+        Ok(format!("({group_prefix}{inner})"))
     }
 
-    /// Gives the character that ends them.
-    fn set_flags(&mut self) -> Result<char, String> {
+    /// Reads and applies inline flags such as `i-x`. Returns the `:` or `)` that ends them.
+    fn set_flags/*>read_flags*/(&mut self) -> Result<char, String> {
         let mut is_on = true;
         loop {
             match self.letter()? {
@@ -123,20 +136,20 @@ impl<'a> Reader<'a> {
                 '-' => is_on = false,
                 flag if !"idmsuxU".contains(flag) => return Err(format!("unknown flag {flag}")),
                 flag if is_on => self.flags.push(flag),
-                flag => self.flags.retain(|known| known != flag),
+                flag => self.flags.retain(|active| active != flag),
             }
         }
     }
 
-    /// Behind its opening bracket.
-    fn class(&mut self, depth: usize) -> Result<String, String> {
+    /// Translates a character class whose opening bracket was just read.
+    fn class/*>translate_class*/(&mut self, depth: usize) -> Result<String, String> {
         let negation = if self.take("^") { "^" } else { "" };
         let mut items = String::new();
         loop {
             self.skip_comments();
             items += &match self.letter()? {
                 ']' if !items.is_empty() => return Ok(format!("[{negation}{items}]")),
-                // Java would take `[:alpha:]` for five letters and a colon, which nobody means.
+                // Java reads `[:alpha:]` as five letters and a colon, which nobody intends.
                 '[' if self.is_at_posix_name() => format!("[{}]", self.until(']')?),
                 '[' => self.class(deeper(depth)?)?,
                 '&' if self.take("&") => "&&".into(),
@@ -148,6 +161,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns whether a POSIX class name such as `:alpha:]` follows.
     fn is_at_posix_name(&self) -> bool {
         let name = self
             .rest
@@ -156,7 +170,9 @@ impl<'a> Reader<'a> {
         name.is_some_and(|(name, _)| name.chars().all(|c| c.is_ascii_lowercase() || c == '^'))
     }
 
-    fn range_from(&mut self, low: char) -> Result<String, String> {
+    /// Translates the range that starts with `low` in a character class, or `low` alone if no range
+    /// follows.
+    fn range_from/*>translate_range*/(&mut self, low: char) -> Result<String, String> {
         if self.rest.starts_with("-]") || self.rest.starts_with("-[") || !self.take("-") {
             return Ok(self.range(low..=low));
         }
@@ -167,21 +183,23 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// For within a class.
-    fn range(&self, range: RangeInclusive<char>) -> String {
-        let mut ours = format!("{}-{}", escaped(*range.start()), escaped(*range.end()));
+    /// Formats `range` for use inside a character class. Under `(?i)`, adds both cases of its ASCII
+    /// letters.
+    fn range/*>format_range*/(&self, range: RangeInclusive<char>) -> String {
+        let mut translated = format!("{}-{}", escaped(*range.start()), escaped(*range.end()));
         if self.has('i') {
             let pairs = ('a'..='z').zip('A'..='Z').map(<[char; 2]>::from);
-            ours.extend(
+            translated.extend(
                 pairs
-                    .filter(|pair| pair.iter().any(|one| range.contains(one)))
+                    .filter(|pair| pair.iter().any(|character| range.contains(character)))
                     .flatten(),
             );
         }
-        ours
+        translated
     }
 
-    fn folded(&self, class: String) -> String {
+    /// Makes `class` case-insensitive for all of Unicode, if the active flags require that.
+    fn folded/*>with_unicode_case_folding*/(&self, class: String) -> String {
         if self.has('i') && (self.has('u') || self.has('U')) {
             format!("(?i:{class})")
         } else {
@@ -189,11 +207,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn item(&mut self, first: char) -> Result<Item, String> {
+    /// Reads the literal or the escape sequence that starts with `first`.
+    fn item/*>read_atom*/(&mut self, first: char) -> Result<Item, String> {
         if first != '\\' {
             return Ok(Item::Letter(first));
         }
         let name = self.letter()?;
+        // An uppercase escape, such as `\D`, negates its class.
         let set = |items: &str| {
             if name.is_ascii_uppercase() {
                 format!("[^{items}]")
@@ -217,7 +237,9 @@ impl<'a> Reader<'a> {
         }))
     }
 
-    fn escaped_letter(&mut self, name: char) -> Result<char, String> {
+    /// Reads an escape that denotes one character, such as `\t` or `\x41`. `name` is the character
+    /// after the backslash.
+    fn escaped_letter/*>read_escaped_literal*/(&mut self, name: char) -> Result<char, String> {
         let code = match name {
             'a' => Some(0x07),
             't' => Some(0x09),
@@ -225,6 +247,7 @@ impl<'a> Reader<'a> {
             'f' => Some(0x0c),
             'r' => Some(0x0d),
             'e' => Some(0x1b),
+            // `\cX` is the control character Ctrl-X.
             'c' => Some(u32::from(self.letter()?) ^ 0x40),
             'x' | 'u' if self.take("{") => u32::from_str_radix(self.until('}')?, 16).ok(),
             'x' => self.number(16, 2),
@@ -237,8 +260,8 @@ impl<'a> Reader<'a> {
             .ok_or_else(|| format!(r"this \{name} is not supported"))
     }
 
-    /// Behind `\p`. For within a class.
-    fn property(&mut self) -> Result<String, String> {
+    /// Translates the property name after `\p`, for use inside a character class.
+    fn property/*>translate_property*/(&mut self) -> Result<String, String> {
         let name = if self.take("{") {
             self.until('}')?.to_owned()
         } else {
@@ -251,18 +274,20 @@ impl<'a> Reader<'a> {
             "javaDigit" => "Nd",
             name => name.strip_prefix("java").unwrap_or(name),
         };
-        let bare = name.strip_prefix("Is").unwrap_or(name);
-        Ok(match POSIX.iter().find(|(known, _)| *known == bare) {
-            Some((_, unicode)) if self.has('U') || bare != name => (*unicode).into(),
+        let unprefixed = name.strip_prefix("Is").unwrap_or(name);
+        Ok(match POSIX.iter().find(|(posix_name, _)| *posix_name == unprefixed) {
+            Some((_, unicode)) if self.has('U') || unprefixed != name => (*unicode).into(),
             Some(_) => format!("[:{}:]", name.to_lowercase()),
-            None => format!(r"\p{{{bare}}}"),
+            None => format!(r"\p{{{unprefixed}}}"),
         })
     }
 
-    fn has(&self, flag: char) -> bool {
+    /// Returns whether the inline flag with this letter is on.
+    fn has/*>has_flag*/(&self, flag: char) -> bool {
         self.flags.contains(flag)
     }
 
+    /// Skips whitespace and `#` comments if the flag `(?x)` is on.
     fn skip_comments(&mut self) {
         while self.has('x') {
             self.rest = self.rest.trim_ascii_start();
@@ -273,19 +298,22 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn letter(&mut self) -> Result<char, String> {
-        let letter = self.rest.chars().next().ok_or("it ends too early")?;
-        self.rest = &self.rest[letter.len_utf8()..];
-        Ok(letter)
+    /// Consumes one character. Fails at the end of the pattern.
+    fn letter/*>next_char*/(&mut self) -> Result<char, String> {
+        let character = self.rest.chars().next().ok_or("it ends too early")?;
+        self.rest = &self.rest[character.len_utf8()..];
+        Ok(character)
     }
 
-    fn take(&mut self, start: &str) -> bool {
-        let rest = self.rest.strip_prefix(start);
+    /// Consumes `prefix` if it comes next, and returns whether it did.
+    fn take/*>consume*/(&mut self, prefix: &str) -> bool {
+        let rest = self.rest.strip_prefix(prefix);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
-    fn until(&mut self, end: char) -> Result<&'a str, String> {
+    /// Consumes the pattern through the next `end`, and returns the text before `end`.
+    fn until/*>read_until*/(&mut self, end: char) -> Result<&'a str, String> {
         let (before, rest) = self
             .rest
             .split_once(end)
@@ -294,7 +322,9 @@ impl<'a> Reader<'a> {
         Ok(before)
     }
 
-    fn number(&mut self, radix: u32, digits_max: usize) -> Option<u32> {
+    /// Consumes up to `digits_max` digits, and returns their value. Returns `None` if no digit
+    /// follows.
+    fn number/*>read_number*/(&mut self, radix: u32, digits_max: usize) -> Option<u32> {
         let digits = self
             .rest
             .chars()
@@ -306,31 +336,33 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn deeper(depth: usize) -> Result<usize, String> {
+/// Returns `depth + 1`, or an error if that exceeds the nesting limit.
+fn deeper/*>increment_depth*/(depth: usize) -> Result<usize, String> {
     (depth < DEPTH_MAX)
         .then_some(depth + 1)
         .ok_or_else(|| "it is nested too deeply".into())
 }
 
-/// Both dialects read this form.
-fn escaped(letter: char) -> String {
-    format!(r"\x{{{:x}}}", u32::from(letter))
+/// Formats a character as `\x{…}`, which both Java and the regex crate accept.
+fn escaped/*>hex_escape*/(character: char) -> String {
+    format!(r"\x{{{:x}}}", u32::from(character))
 }
 
-/// Escapes each character between `\Q` and `\E`, or up to the end.
-fn without_quotes(java: &str) -> String {
-    let mut plain = String::new();
-    let mut letters = java.chars();
-    while let Some(letter) = letters.next() {
-        match (letter, letters.as_str().strip_prefix('Q')) {
+/// Replaces each `\Q…\E` section with its escaped characters. A section without `\E` extends to the
+/// end of the pattern.
+fn without_quotes/*>expand_quoted_sections*/(java_pattern: &str) -> String {
+    let mut expanded = String::new();
+    let mut chars = java_pattern.chars();
+    while let Some(character) = chars.next() {
+        match (character, chars.as_str().strip_prefix('Q')) {
             ('\\', Some(rest)) => {
                 let (quoted, rest) = rest.split_once(r"\E").unwrap_or((rest, ""));
-                plain.extend(quoted.chars().map(escaped));
-                letters = rest.chars();
+                expanded.extend(quoted.chars().map(escaped));
+                chars = rest.chars();
             }
-            ('\\', None) => plain.extend([letter].into_iter().chain(letters.next())),
-            _ => plain.push(letter),
+            ('\\', None) => expanded.extend([character].into_iter().chain(chars.next())),
+            _ => expanded.push(character),
         }
     }
-    plain
+    expanded
 }

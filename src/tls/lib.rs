@@ -1,16 +1,18 @@
-//! Certificates and keys: key stores, the configurations of rustls, and the cluster's certificate authority.
+//! Certificates and keys: key stores, the configurations of rustls, and the cluster's certificate
+//! authority.
 //!
-//! [`Stores`] says where keys are, and reads an [`Identity`] and a [`Trust`] from there. An [`Acceptor`] or a
-//! [`Connector`] is made of these, and is what a handshake needs.
+//! [`Stores`] holds the locations of keys and certificates, and loads an [`Identity`] and a
+//! [`Trust`] from them. These make up an [`Acceptor`] or a [`Connector`], which configures a
+//! handshake.
 //!
-//! It never owns a socket.
+//! This crate never owns a socket.
 
 mod acceptor;
 pub mod authority;
 mod certificate;
 mod connector;
 mod error;
-mod failure;
+mod failure/*>diagnosis*/;
 mod formats;
 mod identity;
 mod java_pattern;

@@ -1,4 +1,5 @@
-//! Kafka's `ssl.principal.mapping.rules` (KIP-371): from the subject of a certificate to a user's name.
+//! Kafka's `ssl.principal.mapping.rules` (KIP-371), which map a certificate's subject to a
+//! username.
 
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
@@ -9,51 +10,60 @@ use regex::Regex;
 use crate::error::{Error, ErrorKind};
 use crate::java_pattern;
 
-/// A list of `RULE:pattern/replacement/[L|U]` and `DEFAULT`. The first that matches the whole subject counts.
+/// The rules that map a certificate's subject to a principal: a list of
+/// `RULE:pattern/replacement/[L|U]` and `DEFAULT`. The first rule that matches the whole subject
+/// applies.
 #[derive(Clone, Debug)]
 pub struct PrincipalRules(Arc<[Rule]>);
 
+/// One rule of `ssl.principal.mapping.rules`.
 #[derive(Debug)]
-enum Rule {
-    /// The subject itself.
+enum Rule/*>MappingRule*/ {
+    /// Uses the subject itself as the username.
     Default,
+    /// Rewrites a subject that matches a pattern.
     Replace {
-        whole: Regex,
+        /// The pattern anchored at both ends, which decides whether the rule applies.
+        whole/*>anchored*/: Regex,
+        /// The pattern as written, whose matches are replaced.
         pattern: Regex,
-        /// As the regex crate writes it.
+        /// The replacement, in the syntax of the regex crate.
         replacement: String,
         case: Case,
     },
 }
 
+/// The conversion that a rule's suffix `L` or `U` applies to the username.
 #[derive(Clone, Copy, Debug)]
-enum Case {
-    Kept,
+enum Case/*>CaseConversion*/ {
+    Kept/*>Unchanged*/,
     Lower,
     Upper,
 }
 
 impl PrincipalRules {
+    /// Maps a certificate's subject to a principal with the first matching rule.
+    ///
     /// # Errors
-    /// No rule matches, or the name would be empty.
+    /// If no rule matches, or the name would be empty.
     pub fn principal(&self, subject: &str) -> Result<Principal, Error> {
         let name = self.0.iter().find_map(|rule| rule.apply(subject));
         let name = name.filter(|name| !name.is_empty()).ok_or_else(|| {
-            let text = format!(
+            let message = format!(
                 "ssl.principal.mapping.rules gives no name to the subject {subject:?}: add a rule for it"
             );
-            Error::new(ErrorKind::Setting, text)
+            Error::new(ErrorKind::Setting, message)
         })?;
         Ok(Principal::user(&name))
     }
 
-    /// A warning per rule that adds its replacement a second time.
-    pub fn doubts(&self) -> Vec<String> {
+    /// Returns a warning for each rule that would insert its replacement twice.
+    pub fn doubts/*>warnings*/(&self) -> Vec<String> {
         let numbered = (1_u32..).zip(self.0.iter());
         let repeating = numbered.filter(|(_, rule)| rule.repeats());
         let warnings = repeating.map(|(number, _)| {
             format!(
-                "rule {number} of ssl.principal.mapping.rules also matches the empty text behind a subject, so the \
+                "rule {number} of ssl.principal.mapping.rules also matches the empty text after a subject, so the \
                  name has its replacement twice, as in Kafka: anchor the pattern, as in ^.*$"
             )
         });
@@ -71,7 +81,9 @@ impl FromStr for PrincipalRules {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        static NEXT: LazyLock<Regex> = LazyLock::new(|| {
+        /// Matches one rule and its separator. The groups are the pattern, the replacement and the
+        /// case.
+        static NEXT/*>NEXT_RULE*/: LazyLock<Regex> = LazyLock::new(|| {
             let part = r"((?:\\.|[^\\/])*)";
             let rule = format!(r"^(?:DEFAULT|RULE:{part}/{part}/([LU]?))\s*(?:,[,\s]*|$)");
             Regex::new(&rule).expect("the pattern is constant")
@@ -79,14 +91,14 @@ impl FromStr for PrincipalRules {
         let mut rules = Vec::new();
         let mut rest = text.trim().trim_start_matches([',', ' ']);
         while !rest.is_empty() {
-            let found = NEXT.captures(rest).ok_or_else(|| {
+            let captures = NEXT.captures(rest).ok_or_else(|| {
                 format!("has {rest:?} where RULE:pattern/replacement/ or DEFAULT must stand")
             })?;
-            rules.push(match found.get(1) {
-                Some(pattern) => Rule::new(pattern.as_str(), &found[2], &found[3])?,
+            rules.push(match captures.get(1) {
+                Some(pattern) => Rule::new(pattern.as_str(), &captures[2], &captures[3])?,
                 None => Rule::Default,
             });
-            rest = &rest[found[0].len()..];
+            rest = &rest[captures[0].len()..];
         }
         Ok(if rules.is_empty() {
             Self::default()
@@ -97,16 +109,18 @@ impl FromStr for PrincipalRules {
 }
 
 impl Rule {
-    fn new(text: &str, replacement: &str, case: &str) -> Result<Self, String> {
-        let wrong = |why: String| {
-            let why = why.lines().last().unwrap_or_default();
-            format!("has the pattern {text:?}, which can't be read ({why})")
+    /// Compiles a rule from its pattern and replacement in Java's syntax, and its case suffix.
+    fn new(pattern_text: &str, replacement: &str, case: &str) -> Result<Self, String> {
+        let invalid_pattern = |reason: String| {
+            // The regex crate's errors have several lines, and the last one states the reason.
+            let reason = reason.lines().last().unwrap_or_default();
+            format!("has the pattern {pattern_text:?}, which can't be read ({reason})")
         };
-        let compile = |pattern: &str| Regex::new(pattern).map_err(|why| wrong(why.to_string()));
-        let ours = java_pattern::translate(text).map_err(wrong)?;
-        let pattern = compile(&ours)?;
+        let compile = |pattern: &str| Regex::new(pattern).map_err(|reason| invalid_pattern(reason.to_string()));
+        let translated = java_pattern::translate(pattern_text).map_err(invalid_pattern)?;
+        let pattern = compile(&translated)?;
         Ok(Self::Replace {
-            whole: compile(&format!("^(?:{ours})$"))?,
+            whole: compile(&format!("^(?:{translated})$"))?,
             replacement: translate(replacement, pattern.captures_len()),
             pattern,
             case: match case {
@@ -117,8 +131,9 @@ impl Rule {
         })
     }
 
-    /// Whether the empty text behind a subject adds to the name.
-    fn repeats(&self) -> bool {
+    /// Returns whether the pattern also matches the empty text at the end of a subject, and so adds
+    /// to the name again.
+    fn repeats/*>repeats_replacement*/(&self) -> bool {
         let mut added = String::new();
         if let Self::Replace {
             pattern,
@@ -132,9 +147,10 @@ impl Rule {
         !added.is_empty()
     }
 
+    /// Returns the username for `subject`, or `None` if this rule doesn't match.
     fn apply(&self, subject: &str) -> Option<String> {
         let Self::Replace {
-            whole,
+            whole: anchored,
             pattern,
             replacement,
             case,
@@ -142,8 +158,8 @@ impl Rule {
         else {
             return Some(subject.to_owned());
         };
-        // Kafka, too, replaces by the bare pattern after it has matched the whole subject.
-        let name = whole
+        // Like Kafka, match the whole subject first, and then replace with the unanchored pattern.
+        let name = anchored
             .is_match(subject)
             .then(|| replace_all(subject, pattern, replacement))?;
         Some(match case {
@@ -154,50 +170,56 @@ impl Rule {
     }
 }
 
-/// Unlike the regex crate, Java also replaces an empty match right behind another match. So `.*` matches twice.
+/// Replaces all matches like Java's `replaceAll`. Unlike the regex crate, Java also replaces an
+/// empty match directly after another match. So `.*` matches twice.
 fn replace_all(subject: &str, pattern: &Regex, replacement: &str) -> String {
     let mut name = String::new();
-    let mut copied = 0;
-    let mut from = 0;
-    while from <= subject.len()
-        && let Some(groups) = pattern.captures_at(subject, from)
+    let mut copied_end = 0;
+    let mut search_start = 0;
+    while search_start <= subject.len()
+        && let Some(groups) = pattern.captures_at(subject, search_start)
     {
-        let found = groups.get_match();
-        name += &subject[copied..found.start()];
+        let matched = groups.get_match();
+        name += &subject[copied_end..matched.start()];
         groups.expand(replacement, &mut name);
-        (copied, from) = (found.end(), found.end());
-        if found.is_empty() {
-            from += subject[from..].chars().next().map_or(1, char::len_utf8);
+        copied_end = matched.end();
+        search_start = matched.end();
+        // Skip a character after an empty match, which would otherwise be found again.
+        if matched.is_empty() {
+            search_start += subject[search_start..].chars().next().map_or(1, char::len_utf8);
         }
     }
-    name + &subject[copied..]
+    name + &subject[copied_end..]
 }
 
-/// In Java, a backslash quotes, and `$` takes as many digits as name a group. So `$1_a` is group 1 and `_a`.
-/// `group_count` includes group 0.
-fn translate(java: &str, group_count: usize) -> String {
-    let mut ours = String::new();
-    let mut letters = java.chars();
-    while let Some(letter) = letters.next() {
-        let rest = letters.as_str();
+/// Translates a Java replacement string into the syntax of the regex crate. `group_count` includes
+/// group 0.
+///
+/// In Java, a backslash escapes the next character, and `$` takes as many digits as form a valid
+/// group number. So `$1_a` is group 1 followed by `_a`.
+fn translate/*>translate_replacement*/(java_replacement: &str, group_count: usize) -> String {
+    let mut translated = String::new();
+    let mut chars = java_replacement.chars();
+    while let Some(character) = chars.next() {
+        let rest = chars.as_str();
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
         let mut numbers = (1..=digits).rev().map(|length| &rest[..length]);
         let group = numbers.find(|number| number.parse().is_ok_and(|n: usize| n < group_count));
-        match (letter, group) {
+        match (character, group) {
             ('$', Some(group)) => {
-                ours.push_str(&format!("${{{group}}}"));
-                letters = rest[group.len()..].chars();
+                translated.push_str(&format!("${{{group}}}"));
+                chars = rest[group.len()..].chars();
             }
-            ('$', None) if rest.starts_with('{') => ours.push('$'),
-            ('$', None) => ours.push_str("$$"),
-            ('\\', _) => match letters.next() {
-                Some('$') => ours.push_str("$$"),
-                quoted => ours.extend(quoted),
+            ('$', None) if rest.starts_with('{') => translated.push('$'),
+            ('$', None) => translated.push_str("$$"),
+            ('\\', _) => match chars.next() {
+                Some('$') => translated.push_str("$$"),
+                quoted => translated.extend(quoted),
             },
-            (other, _) => ours.push(other),
+            (other, _) => translated.push(other),
         }
     }
-    ours
+    translated
 }
 
 #[cfg(test)]
@@ -247,20 +269,20 @@ mod tests {
 
     #[test]
     fn a_rule_that_repeats_its_replacement_gets_a_warning() {
-        for (rules, name, warnings) in [
+        for (rules, name, warning_count) in [
             ("RULE:.*/guest/", "guestguest", 1),
             ("RULE:^.*$/guest/", "guest", 0),
             ("RULE:(.*)/$1/L,DEFAULT", "cn=x", 0),
         ] {
             check(rules, "CN=x", Some(name));
-            let doubts = rules.parse::<PrincipalRules>().unwrap().doubts();
-            assert_eq!(doubts.len(), warnings, "{rules}");
+            let actual = rules.parse::<PrincipalRules>().unwrap().doubts();
+            assert_eq!(actual.len(), warning_count, "{rules}");
         }
     }
 
     #[test]
     fn rules_that_cannot_be_read_are_refused() {
-        for wrong in [
+        for invalid in [
             "RULE:a/b",
             "default",
             "DEFAULT,x",
@@ -271,7 +293,7 @@ mod tests {
             "RULE:a)|(b/c/",
             "RULE:[a/b/",
         ] {
-            assert!(wrong.parse::<PrincipalRules>().is_err(), "{wrong}");
+            assert!(invalid.parse::<PrincipalRules>().is_err(), "{invalid}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Whether a listener's connections are encrypted, and whether its clients log in.
+/// Kafka's `security.protocol`: whether connections use TLS, and whether clients log in with SASL.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Protocol {
     #[default]
@@ -22,8 +22,10 @@ impl Protocol {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 
-    /// What logs and metrics call one of Kafka's listeners with this protocol. A listener without a name is PLAINTEXT to
-    /// clients and settings, whatever its protocol.
+    /// Returns the name under which logs and metrics show a Kafka listener with this protocol.
+    ///
+    /// Clients and settings call an unnamed listener PLAINTEXT, whatever its protocol. Such a
+    /// listener is shown under the protocol's name.
     pub fn label(self, listener: &str) -> &str {
         if listener == Self::Plaintext.name() {
             self.name()
@@ -32,6 +34,7 @@ impl Protocol {
         }
     }
 
+    /// Returns the protocol's name in Kafka's settings, such as `SASL_SSL`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",

@@ -1,4 +1,4 @@
-//! The cryptography and the versions of TLS that both sides use.
+//! The cryptography provider and the TLS versions of clients and servers.
 
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
@@ -6,16 +6,17 @@ use std::sync::{Arc, LazyLock};
 use rustls::SupportedProtocolVersion;
 use rustls::crypto::CryptoProvider;
 
-/// The algorithms of every configuration.
+/// Returns the aws-lc-rs provider that all TLS configurations share.
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
         LazyLock::new(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
     Arc::clone(&PROVIDER)
 }
 
-/// Kafka's `ssl.enabled.protocols`.
+/// The enabled TLS versions: Kafka's `ssl.enabled.protocols`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum Versions {
+pub enum Versions/*>TlsVersions*/ {
+    /// TLS 1.2 and TLS 1.3.
     #[default]
     Both,
     Tls12,
@@ -23,7 +24,8 @@ pub enum Versions {
 }
 
 impl Versions {
-    pub(crate) fn enabled(self) -> Vec<&'static SupportedProtocolVersion> {
+    /// Returns the enabled versions as rustls represents them.
+    pub(crate) fn enabled/*>to_rustls*/(self) -> Vec<&'static SupportedProtocolVersion> {
         match self {
             Self::Both => vec![&rustls::version::TLS13, &rustls::version::TLS12],
             Self::Tls12 => vec![&rustls::version::TLS12],
@@ -35,13 +37,14 @@ impl Versions {
 impl FromStr for Versions {
     type Err = String;
 
-    /// Older versions may stand in the list, as they do in many files. They stay off.
+    /// Parses a comma-separated list. TLS 1.0 and 1.1 may be listed, as in many existing files, but
+    /// they stay disabled.
     fn from_str(text: &str) -> Result<Self, String> {
-        let names: Vec<String> = text.split(',').map(|n| n.trim().to_lowercase()).collect();
+        let names: Vec<String> = text.split(',').map(|name| name.trim().to_lowercase()).collect();
         let is_known =
             |name: &String| ["tlsv1", "tlsv1.1", "tlsv1.2", "tlsv1.3"].contains(&&**name);
-        let has = |version: &str| names.iter().any(|name| name == version);
-        match (names.iter().all(is_known), has("tlsv1.2"), has("tlsv1.3")) {
+        let is_listed = |version: &str| names.iter().any(|name| name == version);
+        match (names.iter().all(is_known), is_listed("tlsv1.2"), is_listed("tlsv1.3")) {
             (true, true, true) => Ok(Self::Both),
             (true, true, false) => Ok(Self::Tls12),
             (true, false, true) => Ok(Self::Tls13),
@@ -59,8 +62,8 @@ mod tests {
         assert_eq!("TLSv1.2,TLSv1.1,TLSv1".parse(), Ok(Versions::Tls12));
         assert_eq!("tlsv1.3".parse(), Ok(Versions::Tls13));
         assert_eq!("TLSv1.3, TLSv1.2".parse(), Ok(Versions::Both));
-        for wrong in ["", "TLSv1.1", "TLSv1.2,TLS1.3"] {
-            assert!(wrong.parse::<Versions>().is_err(), "{wrong}");
+        for invalid in ["", "TLSv1.1", "TLSv1.2,TLS1.3"] {
+            assert!(invalid.parse::<Versions>().is_err(), "{invalid}");
         }
     }
 }

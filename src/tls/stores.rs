@@ -1,4 +1,4 @@
-//! Where keys and certificates are, in the words of Kafka's settings.
+//! Loads keys and certificates from the stores that Kafka's `ssl.*` settings name.
 
 use std::fs::File;
 use std::io::Read;
@@ -11,40 +11,43 @@ use crate::formats::{self, Contents, Request};
 use crate::identity::Identity;
 use crate::trust::Trust;
 
-/// The largest public bundle of authorities has a tenth of this.
+/// The size limit of a key store or trust store. The largest public bundle of authorities has a
+/// tenth of this size.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Files and inline texts add up: a chain may be in a file, and its key inline.
+/// The `ssl.*` settings for the key store and the trust store. Files and inline PEM are combined: a
+/// chain may be in a file, and its key inline.
 #[derive(Clone, Default, Debug)]
-pub struct Stores {
-    /// PEM, PKCS12 or JKS.
+pub struct Stores/*>StoreOptions*/ {
+    /// The key store file, in PEM, PKCS12 or JKS.
     pub keystore: Option<PathBuf>,
     pub keystore_password: Option<SecretString>,
+    /// The password of the private key. It defaults to the key store's password.
     pub key_password: Option<SecretString>,
-    /// A key in PEM that is not in `keystore`.
+    /// A separate PEM file with the private key.
     pub key_file: Option<PathBuf>,
-    /// PEM.
+    /// The private key, as inline PEM.
     pub key: Option<SecretString>,
-    /// PEM.
+    /// The certificate chain, as inline PEM.
     pub chain: Option<String>,
-    /// PEM, PKCS12, JKS, or one certificate in DER.
+    /// The trust store file, in PEM, PKCS12 or JKS, or a single certificate in DER.
     pub truststore: Option<PathBuf>,
     pub truststore_password: Option<SecretString>,
-    /// PEM.
+    /// The trusted certificates, as inline PEM.
     pub trusted: Option<String>,
 }
 
 impl Stores {
-    /// Takes a setting of Java's clients and brokers, or of librdkafka. An empty value clears it. False if the name is
-    /// not about stores.
+    /// Applies a setting under its name in Java's Kafka or in librdkafka. An empty value clears it.
+    /// Returns false if `name` is not a store setting.
     ///
     /// # Errors
-    /// A type of store that is no file.
+    /// If the store type is not one of the supported file formats.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool, Error> {
-        let given = Some(value).filter(|value| !value.is_empty());
-        let path = || given.map(|value| PathBuf::from(value.trim()));
-        let secret = || given.map(SecretString::from);
-        let text = || given.map(str::to_owned);
+        let non_empty = Some(value).filter(|value| !value.is_empty());
+        let path = || non_empty.map(|value| PathBuf::from(value.trim()));
+        let secret = || non_empty.map(SecretString::from);
+        let text = || non_empty.map(str::to_owned);
         match name {
             "ssl.keystore.location" | "ssl.certificate.location" => self.keystore = path(),
             "ssl.keystore.password" => self.keystore_password = secret(),
@@ -56,10 +59,11 @@ impl Stores {
             "ssl.truststore.password" => self.truststore_password = secret(),
             "ssl.truststore.certificates" | "ssl.ca.pem" => self.trusted = text(),
             "ssl.keystore.type" | "ssl.truststore.type" => {
-                let known = ["", "PEM", "PKCS12", "P12", "JKS"];
-                if !known.contains(&value.trim().to_uppercase().as_str()) {
-                    let text = format!("{name} is PEM, PKCS12 or JKS");
-                    return Err(Error::new(ErrorKind::Setting, text));
+                // The type is only validated. The format is detected from the content.
+                let supported_types = ["", "PEM", "PKCS12", "P12", "JKS"];
+                if !supported_types.contains(&value.trim().to_uppercase().as_str()) {
+                    let message = format!("{name} is PEM, PKCS12 or JKS");
+                    return Err(Error::new(ErrorKind::Setting, message));
                 }
             }
             _ => return Ok(false),
@@ -67,102 +71,107 @@ impl Stores {
         Ok(true)
     }
 
-    /// Whether [`Stores::identity`] has anything to read.
-    pub fn names_identity(&self) -> bool {
+    /// Returns whether a key or a certificate chain is configured for [`Stores::identity`].
+    pub fn names_identity/*>has_identity*/(&self) -> bool {
         let has_file = self.keystore.is_some() || self.key_file.is_some();
         has_file || self.key.is_some() || self.chain.is_some()
     }
 
-    /// Whether [`Stores::trust`] has anything to read.
-    pub fn names_trust(&self) -> bool {
+    /// Returns whether trusted certificates are configured for [`Stores::trust`].
+    pub fn names_trust/*>has_trust_store*/(&self) -> bool {
         self.truststore.is_some() || self.trusted.is_some()
     }
 
-    /// Reads the key and its chain; None if no setting names either. It blocks, and doesn't look at the clock.
+    /// Loads the private key and its chain, or returns `None` if neither is configured. Blocks on
+    /// file I/O, and doesn't check the validity period.
     ///
     /// # Errors
-    /// What is wrong, behind the name of the file or the setting.
-    pub fn identity(&self) -> Result<Option<Identity>, Error> {
+    /// If a store can't be read or used. The message names the file or the setting.
+    pub fn identity/*>load_identity*/(&self) -> Result<Option<Identity>, Error> {
         let request = Request::Keys {
             store_password: self.keystore_password.as_ref(),
             key_password: self.key_password.as_ref(),
         };
         let files = [&self.keystore, &self.key_file];
-        let texts = [
+        let inline_pems = [
             ("ssl.keystore.certificate.chain", self.chain.as_deref()),
             (
                 "ssl.keystore.key",
                 self.key.as_ref().map(|key| key.expose_secret()),
             ),
         ];
-        gather(&files, &texts, request, Identity::assemble)
+        gather(&files, &inline_pems, request, Identity::assemble)
     }
 
-    /// Reads the authorities; None if no setting names any. It blocks.
+    /// Loads the trusted certificates, or returns `None` if none are configured. Blocks on file
+    /// I/O.
     ///
     /// # Errors
-    /// As [`Stores::identity`].
-    pub fn trust(&self) -> Result<Option<Trust>, Error> {
+    /// The same as for [`Stores::identity`].
+    pub fn trust/*>load_trust_store*/(&self) -> Result<Option<Trust>, Error> {
         let password = self.truststore_password.as_ref();
-        let texts = [("ssl.truststore.certificates", self.trusted.as_deref())];
+        let inline_pems = [("ssl.truststore.certificates", self.trusted.as_deref())];
         let trust = |contents: Contents| Trust::from_der(contents.certificates);
         gather(
             &[&self.truststore],
-            &texts,
+            &inline_pems,
             Request::Certificates { password },
             trust,
         )
     }
 
+    /// Returns the paths of all configured files.
     pub fn files(&self) -> Vec<&Path> {
-        let all = [&self.keystore, &self.key_file, &self.truststore];
-        all.into_iter().filter_map(Option::as_deref).collect()
+        let paths = [&self.keystore, &self.key_file, &self.truststore];
+        paths.into_iter().filter_map(Option::as_deref).collect()
     }
 }
 
-/// `texts` have the names of their settings beside them.
-fn gather<T>(
+/// Parses `files` and `inline_pems`, and passes their combined contents to `build`. Returns `None`
+/// if none of them is set. Each inline PEM is paired with the name of its setting.
+fn gather/*>load_stores*/<T>(
     files: &[&Option<PathBuf>],
-    texts: &[(&str, Option<&str>)],
+    inline_pems: &[(&str, Option<&str>)],
     request: Request<'_>,
-    make: fn(Contents) -> Result<T, Error>,
+    build: fn(Contents) -> Result<T, Error>,
 ) -> Result<Option<T>, Error> {
     let mut contents = Contents::default();
-    let mut places = Vec::new();
-    let mut add = |place: String, bytes: &[u8]| {
-        contents.extend(formats::read(bytes, request).map_err(|why| why.at(&place))?);
-        places.push(place);
+    let mut origins = Vec::new();
+    let mut add = |origin: String, bytes: &[u8]| {
+        contents.extend(formats::read(bytes, request).map_err(|error| error.at(&origin))?);
+        origins.push(origin);
         Ok::<(), Error>(())
     };
     for path in files.iter().copied().flatten() {
         add(path.display().to_string(), &read_file(path)?)?;
     }
-    for (setting, text) in texts {
+    for (setting, text) in inline_pems {
         if let Some(text) = text {
             add((*setting).to_owned(), text.as_bytes())?;
         }
     }
-    if places.is_empty() {
+    if origins.is_empty() {
         return Ok(None);
     }
-    let made = make(contents).map_err(|why| why.at(places.join(" and ")));
-    made.map(Some)
+    let built = build(contents).map_err(|error| error.at(origins.join(" and ")));
+    built.map(Some)
 }
 
+/// Reads a store file of up to [`FILE_BYTES_MAX`].
 fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
-    // The error would print the path, and this one holds a key.
+    // An I/O error would print the path, and this "path" may contain a private key.
     if path.to_string_lossy().contains("-----BEGIN") {
-        let text = "a setting that names a file holds PEM text: use ssl.keystore.key, \
+        let message = "a setting that names a file holds PEM text: use ssl.keystore.key, \
             ssl.keystore.certificate.chain or ssl.truststore.certificates for it";
-        return Err(Error::new(ErrorKind::Setting, text));
+        return Err(Error::new(ErrorKind::Setting, message));
     }
     let mut bytes = Vec::new();
     let read =
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    let shown = path.display();
-    read.map_err(|why| Error::new(ErrorKind::Unreadable, format!("read {shown}: {why}")))?;
+    let display_path = path.display();
+    read.map_err(|error| Error::new(ErrorKind::Unreadable, format!("read {display_path}: {error}")))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(Error::format("it is too large for a key store").at(shown));
+        return Err(Error::format("it is too large for a key store").at(display_path));
     }
     Ok(bytes)
 }

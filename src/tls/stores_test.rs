@@ -1,24 +1,25 @@
-//! Stores that openssl and keytool have made: see `fixtures/make.sh`.
+//! Tests with stores that openssl and keytool created: see `fixtures/make.sh`.
 
 use super::*;
 use crate::testing::TestAuthority;
 
-const STORE: (&str, &str) = ("ssl.keystore.password", "store-secret");
-const KEY: (&str, &str) = ("ssl.key.password", "key-secret");
+const STORE/*>STORE_PASSWORD*/: (&str, &str) = ("ssl.keystore.password", "store-secret");
+const KEY/*>KEY_PASSWORD*/: (&str, &str) = ("ssl.key.password", "key-secret");
 
-fn fixture(name: &str) -> PathBuf {
+fn fixture/*>fixture_path*/(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("fixtures")
         .join(name)
 }
 
-fn text(names: &[&str]) -> String {
+/// Returns the concatenated text of these fixtures.
+fn text/*>read_fixtures*/(names: &[&str]) -> String {
     let read = |name: &&str| std::fs::read_to_string(fixture(name)).unwrap();
     names.iter().map(read).collect()
 }
 
-/// A location is the name of a fixture.
-fn stores(settings: &[(&str, &str)]) -> Stores {
+/// Builds options from `settings`, in which each location is the name of a fixture.
+fn stores/*>store_options*/(settings: &[(&str, &str)]) -> Stores {
     let mut stores = Stores::default();
     for (name, value) in settings {
         let value = if name.ends_with(".location") {
@@ -31,6 +32,7 @@ fn stores(settings: &[(&str, &str)]) -> Stores {
     stores
 }
 
+/// Asserts that `settings` load the broker's certificate, followed by its issuer's.
 fn check_identity(settings: &[(&str, &str)]) {
     let identity = stores(settings).identity().unwrap().unwrap();
     let subjects: Vec<&str> = identity
@@ -45,19 +47,20 @@ fn check_identity(settings: &[(&str, &str)]) {
     );
 }
 
+/// Asserts that loading fails with `kind` and `remedy`, and that no secret is printed.
 fn check_refused(settings: &[(&str, &str)], kind: ErrorKind, remedy: &str) {
     let stores = stores(settings);
     let error = stores.identity().and(stores.trust()).unwrap_err();
-    let said = format!("{error} {stores:?}");
-    assert!(error.kind() == kind && said.contains(remedy), "{error:?}");
+    let output = format!("{error} {stores:?}");
+    assert!(error.kind() == kind && output.contains(remedy), "{error:?}");
     assert!(
-        !said.contains("-secret") && !said.contains("PRIVATE"),
-        "{said}"
+        !output.contains("-secret") && !output.contains("PRIVATE"),
+        "{output}"
     );
 }
 
 #[test]
-fn key_stores_are_told_by_their_content() {
+fn key_stores_are_told_by_their_content/*>the_format_of_a_key_store_is_detected_from_its_content*/() {
     for name in ["openssl.p12", "legacy.p12", "keytool.p12"] {
         check_identity(&[
             ("ssl.keystore.location", name),
@@ -93,7 +96,7 @@ fn pem_is_read_in_any_order_and_from_one_line() {
 }
 
 #[test]
-fn trust_stores_are_told_by_their_content() {
+fn trust_stores_are_told_by_their_content/*>the_format_of_a_trust_store_is_detected_from_its_content*/() {
     let password = ("ssl.truststore.password", "store-secret");
     for settings in [
         &[("ssl.truststore.location", "root.pem")][..],
@@ -110,8 +113,8 @@ fn trust_stores_are_told_by_their_content() {
         let subjects: Vec<&str> = trust.certificates().iter().map(|c| &*c.subject).collect();
         assert_eq!(subjects, ["CN=root"], "{settings:?}");
     }
-    let none = Stores::default();
-    assert!(none.trust().unwrap().is_none() && none.identity().unwrap().is_none());
+    let empty = Stores::default();
+    assert!(empty.trust().unwrap().is_none() && empty.identity().unwrap().is_none());
 }
 
 #[test]
@@ -174,9 +177,9 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
         ErrorKind::Format,
         "no certificate",
     );
-    for old in ["key-pbes1.pem", "key-traditional.pem"] {
+    for legacy_key in ["key-pbes1.pem", "key-traditional.pem"] {
         check_refused(
-            &[leaf, (key.0, old), KEY],
+            &[leaf, (key.0, legacy_key), KEY],
             ErrorKind::Format,
             "openssl pkcs8 -topk8",
         );

@@ -11,51 +11,56 @@ use rcgen::{
 use crate::identity::Identity;
 use crate::trust::Trust;
 
-/// Valid from 1970 to 4096, so under any clock.
+/// A certificate authority for tests. It is valid from 1970 to 4096, and so under any clock.
 pub struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
 
-/// For a server or a client.
+/// A test certificate and its private key in PEM, for a server or a client.
 #[derive(Clone)]
-pub struct Issued {
+pub struct Issued/*>TestCertificate*/ {
     pub chain_pem: String,
     pub key_pem: String,
 }
 
 impl TestAuthority {
+    /// Generates a self-signed authority with the common name `name`.
     pub fn new(name: &str) -> Self {
         let mut parameters = parameters(name, &[]);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self(CertifiedIssuer::self_signed(parameters, key()).expect("sign an authority"))
     }
 
-    /// A certificate that signs itself and others, although it says that it is no authority.
+    /// Generates a self-signed certificate that is marked `CA:FALSE`, but can still be used to sign
+    /// others.
     pub fn end_entity(name: &str) -> Self {
         let signed = CertifiedIssuer::self_signed(parameters(name, &[]), key());
         Self(signed.expect("sign a certificate"))
     }
 
-    /// Its own certificate and key.
-    pub fn own(&self) -> Issued {
+    /// Returns the authority's own certificate and private key.
+    pub fn own/*>certificate_and_key*/(&self) -> Issued {
         Issued {
             chain_pem: self.pem(),
             key_pem: self.0.key().serialize_pem(),
         }
     }
 
+    /// Returns the authority's certificate in PEM.
     pub fn pem(&self) -> String {
         self.0.pem()
     }
 
+    /// Returns a trust store that contains only this authority.
     pub fn trust(&self) -> Trust {
         Trust::from_pem(self.pem().as_bytes()).expect("read an authority")
     }
 
-    /// The subject is `CN=` and the name. `hosts` are names or addresses.
+    /// Issues a certificate with the subject `CN=common_name` for `hosts`, which are DNS names or
+    /// IP addresses.
     pub fn issue(&self, common_name: &str, hosts: &[&str]) -> Issued {
         self.sign(&parameters(common_name, hosts))
     }
 
-    /// Valid since 1970.
+    /// Issues a certificate that is valid from 1970 until `not_after`.
     pub fn issue_until(&self, common_name: &str, hosts: &[&str], not_after: TimestampMs) -> Issued {
         let mut parameters = parameters(common_name, hosts);
         let seconds = not_after.0.unsigned_abs() / 1000;
@@ -63,6 +68,7 @@ impl TestAuthority {
         self.sign(&parameters)
     }
 
+    /// Generates a key, and signs a certificate for it.
     fn sign(&self, parameters: &CertificateParams) -> Issued {
         let key = key();
         let certificate = parameters.signed_by(&key, &self.0);
@@ -74,7 +80,7 @@ impl TestAuthority {
 }
 
 impl Issued {
-    /// A key store: the key and the certificate.
+    /// Returns the key and the certificate as one PEM key store.
     pub fn pem(&self) -> String {
         format!("{}{}", self.key_pem, self.chain_pem)
     }
@@ -84,11 +90,12 @@ impl Issued {
     }
 }
 
-fn key() -> KeyPair {
+fn key/*>generate_key*/() -> KeyPair {
     KeyPair::generate_for(&PKCS_ED25519).expect("generate a key")
 }
 
-fn parameters(common_name: &str, hosts: &[&str]) -> CertificateParams {
+/// Returns the parameters of a certificate that is not an authority and is valid from 1970.
+fn parameters/*>end_entity_params*/(common_name: &str, hosts: &[&str]) -> CertificateParams {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let mut parameters = CertificateParams::new(hosts).expect("hosts are ASCII");
     parameters.distinguished_name = DistinguishedName::new();
@@ -97,7 +104,7 @@ fn parameters(common_name: &str, hosts: &[&str]) -> CertificateParams {
         .push(DnType::CommonName, common_name);
     parameters.not_before = date_time_ymd(1970, 1, 1);
     parameters.is_ca = IsCa::ExplicitNoCa;
-    // One that is derived from the key would sometimes be a byte shorter.
+    // The default serial number is derived from the key, and would sometimes be a byte shorter.
     parameters.serial_number = Some(1.into());
     parameters
 }

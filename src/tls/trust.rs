@@ -1,4 +1,4 @@
-//! The certificates that one side trusts. As in Java, each vouches for itself, and only authorities for others.
+//! The trust store of a client or a server.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,74 +12,88 @@ use crate::error::{Error, ErrorKind};
 use crate::formats::{self, Request};
 use crate::trust_entry::{Role, TrustEntry};
 
-/// Never empty. Cheap to clone.
+/// A non-empty set of trusted certificates. Cheap to clone.
+///
+/// As in Java, each entry is trusted itself, but only an authority extends that trust to the
+/// certificates that it signs.
 #[derive(Clone)]
-pub struct Trust {
+pub struct Trust/*>TrustStore*/ {
     /// The authorities among the entries. There may be none.
     roots: Arc<RootCertStore>,
-    /// In DER.
+    /// All trusted certificates, in DER.
     entries: Arc<BTreeSet<Vec<u8>>>,
+    /// The entries that could be parsed. Empty for the host's trust store.
     certificates: Arc<[Certificate]>,
 }
 
 impl Trust {
+    /// Creates a trust store from the certificates in `pem`.
+    ///
     /// # Errors
-    /// As [`Trust::from_der`].
+    /// The same as for [`Trust::from_der`].
     pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let contents = formats::read(pem, Request::Certificates { password: None })?;
         Self::from_der(contents.certificates)
     }
 
-    /// # Errors
-    /// There is no certificate, or one is corrupt.
-    pub fn from_der(all: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
-        // Public bundles have old roots that only rustls reads. They are trusted, and not listed.
-        let certificates = all.iter().filter_map(|der| Certificate::parse(der).ok());
-        let certificates = certificates.collect();
-        for der in &all {
-            let corrupt = |why| Error::format(format!("a certificate is corrupt ({why})"));
-            RootCertStore::empty().add(der.clone()).map_err(corrupt)?;
-        }
-        Self::of(all, certificates).ok_or_else(|| Error::format("there is no certificate"))
-    }
-
-    /// The authorities of the operating system, or of `SSL_CERT_FILE`. They are not among [`Trust::certificates`].
+    /// Creates a trust store from certificates in DER.
     ///
     /// # Errors
-    /// The host has none.
-    pub fn of_host() -> Result<Self, Error> {
-        let all = rustls_native_certs::load_native_certs().certs;
-        Self::of(all, Arc::new([])).ok_or_else(|| {
-            let text = "this host has no certificate authorities: set ssl.truststore.location";
-            Error::new(ErrorKind::Setting, text)
+    /// If there is no certificate, or one is corrupt.
+    pub fn from_der(encoded: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
+        // Public bundles have old roots that only rustls can parse. They are trusted, but not
+        // listed.
+        let certificates = encoded.iter().filter_map(|der| Certificate::parse(der).ok());
+        let certificates = certificates.collect();
+        for der in &encoded {
+            let corrupt = |error| Error::format(format!("a certificate is corrupt ({error})"));
+            RootCertStore::empty().add(der.clone()).map_err(corrupt)?;
+        }
+        Self::of(encoded, certificates).ok_or_else(|| Error::format("there is no certificate"))
+    }
+
+    /// Loads the authorities of the operating system, or of `SSL_CERT_FILE`.
+    /// [`Trust::certificates`] doesn't list them.
+    ///
+    /// # Errors
+    /// If the host has none.
+    pub fn of_host/*>from_system*/() -> Result<Self, Error> {
+        let encoded = rustls_native_certs::load_native_certs().certs;
+        Self::of(encoded, Arc::new([])).ok_or_else(|| {
+            let message = "this host has no certificate authorities: set ssl.truststore.location";
+            Error::new(ErrorKind::Setting, message)
         })
     }
 
+    /// Returns the names and dates of the entries that could be parsed.
     pub fn certificates(&self) -> &[Certificate] {
         &self.certificates
     }
 
+    /// Returns the entries that are authorities, as a root store for rustls.
     pub fn roots(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.roots)
     }
 
-    /// The subjects of the authorities that may have been meant as one client's certificate, sorted.
-    pub fn doubtful_authorities(&self) -> Vec<String> {
-        let doubtful = self
+    /// Returns the sorted subjects of the entries that act as authorities, but may have been
+    /// intended as a single client's certificate.
+    pub fn doubtful_authorities/*>ambiguous_authorities*/(&self) -> Vec<String> {
+        let ambiguous = self
             .entries
             .iter()
             .filter(|der| role(der) == Role::DoubtfulAuthority);
-        let subjects = doubtful.filter_map(|der| Some(Certificate::parse(der).ok()?.subject));
+        let subjects = ambiguous.filter_map(|der| Some(Certificate::parse(der).ok()?.subject));
         subjects.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Whether this very certificate is an entry.
-    pub(crate) fn holds(&self, certificate: &[u8]) -> bool {
+    /// Returns whether exactly this certificate, in DER, is an entry.
+    pub(crate) fn holds/*>contains*/(&self, certificate: &[u8]) -> bool {
         self.entries.contains(certificate)
     }
 
-    /// A server names these to its clients. Java's show a certificate only if its chain has one of these issuers.
-    pub(crate) fn issuers(&self) -> Vec<DistinguishedName> {
+    /// Returns the issuer names that a server sends in its certificate request. A Java client
+    /// presents a certificate only if its chain has one of these issuers.
+    pub(crate) fn issuers/*>issuer_hints*/(&self) -> Vec<DistinguishedName> {
         let entries = self.entries.iter().filter_map(|der| TrustEntry::read(der));
         let names = entries.map(|entry| match entry.role {
             Role::EndEntity => entry.issuer,
@@ -92,10 +106,12 @@ impl Trust {
             .collect()
     }
 
-    fn of(all: Vec<CertificateDer<'static>>, certificates: Arc<[Certificate]>) -> Option<Self> {
-        let entries: BTreeSet<_> = all.iter().map(|der| der.to_vec()).collect();
+    /// Creates a trust store from `encoded` certificates and their parsed forms. Returns `None` if
+    /// there is no entry.
+    fn of/*>from_entries*/(encoded: Vec<CertificateDer<'static>>, certificates: Arc<[Certificate]>) -> Option<Self> {
+        let entries: BTreeSet<_> = encoded.iter().map(|der| der.to_vec()).collect();
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(all.into_iter().filter(|der| role(der) != Role::EndEntity));
+        roots.add_parsable_certificates(encoded.into_iter().filter(|der| role(der) != Role::EndEntity));
         (!entries.is_empty()).then(|| Self {
             roots: Arc::new(roots),
             entries: Arc::new(entries),
@@ -104,7 +120,8 @@ impl Trust {
     }
 }
 
-fn role(certificate: &[u8]) -> Role {
+/// Returns the role of a certificate in a trust store. A malformed one counts as an end entity.
+fn role/*>trust_role*/(certificate: &[u8]) -> Role {
     TrustEntry::read(certificate).map_or(Role::EndEntity, |entry| entry.role)
 }
 

@@ -1,38 +1,46 @@
-//! What a certificate may do in a trust store.
+//! Decides whether a certificate in a trust store acts as an authority.
 //!
-//! Only the fields that decide this are decoded. Public bundles have old roots that [`crate::Certificate`] can't read.
+//! Only the relevant fields are decoded, because public bundles have old roots that
+//! [`crate::Certificate`] can't parse.
 
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::{self, AnyRef, Decode, Encode};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
 
-/// The first bytes of two optional fields of a certificate (RFC 5280, section 4.1).
-const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
-/// `keyCertSign`, in the first byte of the key usage.
-const SIGNS_CERTIFICATES: u8 = 0x04;
+/// The DER tag of a certificate's optional `version` field (RFC 5280, section 4.1).
+const VERSION/*>VERSION_TAG*/: u8 = 0xa0;
+/// The DER tag of a certificate's optional `extensions` field.
+const EXTENSIONS/*>EXTENSIONS_TAG*/: u8 = 0xa3;
+/// The `keyCertSign` bit in the first byte of the key usage extension.
+const SIGNS_CERTIFICATES/*>KEY_CERT_SIGN_BIT*/: u8 = 0x04;
 
+/// The role and the names of a certificate in a trust store.
 pub(crate) struct TrustEntry {
     pub(crate) role: Role,
-    /// In DER, as is the subject.
+    /// The issuer's distinguished name, in DER.
     pub(crate) issuer: Vec<u8>,
+    /// The subject's distinguished name, in DER.
     pub(crate) subject: Vec<u8>,
 }
 
+/// Whether an entry of a trust store extends trust to the certificates that it signs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Role {
+pub(crate) enum Role/*>TrustRole*/ {
+    /// A certificate authority: the certificates that it signs are trusted.
     Authority,
-    /// An authority that may have been meant for one client: it has signed itself, and has no key usage or has the
-    /// extensions of a client. `openssl req -x509` makes such ones.
-    DoubtfulAuthority,
-    /// It vouches for itself alone.
+    /// An authority that may have been intended as one client's certificate. It is self-signed, and
+    /// has either no key usage or the extensions of a client. `openssl req -x509` creates such
+    /// certificates.
+    DoubtfulAuthority/*>AmbiguousAuthority*/,
+    /// A certificate that is trusted only itself.
     EndEntity,
 }
 
 impl TrustEntry {
-    /// None if it is no certificate.
-    pub(crate) fn read(certificate: &[u8]) -> Option<Self> {
+    /// Parses a certificate in DER. Returns `None` if it is malformed.
+    pub(crate) fn read/*>parse*/(certificate: &[u8]) -> Option<Self> {
+        // A certificate's first element is the TBSCertificate, which has all signed fields.
         let fields = elements(elements(certificate).ok()?.first()?).ok()?;
         let has_version = fields.first()?.starts_with(&[VERSION]);
         let [_serial, _algorithm, issuer, _validity, subject, rest @ ..] =
@@ -42,7 +50,8 @@ impl TrustEntry {
         };
         let role = match rest.iter().find(|field| field.starts_with(&[EXTENSIONS])) {
             Some(extensions) => role(extensions).unwrap_or(Role::EndEntity),
-            // Version 1 can't say what it is. Old roots have it, and so have clients that `openssl x509 -req` has signed.
+            // Version 1 has no extensions that state the role. Old roots use it, and so do client
+            // certificates that `openssl x509 -req` signed.
             None if !has_version && issuer == subject => Role::DoubtfulAuthority,
             None => Role::EndEntity,
         };
@@ -57,18 +66,20 @@ impl TrustEntry {
     }
 }
 
-fn elements(sequence: &[u8]) -> der::Result<Vec<Vec<u8>>> {
-    let all = Vec::<AnyRef<'_>>::from_der(sequence)?;
-    all.iter().map(Encode::to_der).collect()
+/// Splits a DER sequence into the encodings of its elements.
+fn elements/*>sequence_elements*/(sequence: &[u8]) -> der::Result<Vec<Vec<u8>>> {
+    let items = Vec::<AnyRef<'_>>::from_der(sequence)?;
+    items.iter().map(Encode::to_der).collect()
 }
 
-/// As in Java, an authority has `CA:TRUE`, and `keyCertSign` if it has a key usage.
-fn role(extensions: &[u8]) -> der::Result<Role> {
-    let all = Vec::<Extension>::from_der(AnyRef::from_der(extensions)?.value())?;
+/// Derives a certificate's role from its extensions. As in Java, an authority needs `CA:TRUE`, and
+/// also `keyCertSign` if it has a key usage.
+fn role/*>role_from_extensions*/(extensions: &[u8]) -> der::Result<Role> {
+    let parsed = Vec::<Extension>::from_der(AnyRef::from_der(extensions)?.value())?;
     let find = |oid| {
         Some(
-            all.iter()
-                .find(|one| one.extn_id == oid)?
+            parsed.iter()
+                .find(|extension| extension.extn_id == oid)?
                 .extn_value
                 .as_bytes(),
         )
@@ -83,7 +94,7 @@ fn role(extensions: &[u8]) -> der::Result<Role> {
         .is_some_and(|ca| ca.decode_as::<bool>() == Ok(true));
     let usage = find(KeyUsage::OID).map(AnyRef::from_der).transpose()?;
     // A bit string starts with the count of its unused bits.
-    let signs = usage.map(|bits| {
+    let may_sign_certificates = usage.map(|bits| {
         bits.value()
             .get(1)
             .is_some_and(|byte| byte & SIGNS_CERTIFICATES != 0)
@@ -91,7 +102,7 @@ fn role(extensions: &[u8]) -> der::Result<Role> {
     let is_for_connections = find(SubjectAltName::OID)
         .or(find(ExtendedKeyUsage::OID))
         .is_some();
-    Ok(match (is_authority, signs) {
+    Ok(match (is_authority, may_sign_certificates) {
         (false, _) | (_, Some(false)) => Role::EndEntity,
         (true, Some(true)) if !is_for_connections => Role::Authority,
         (true, _) => Role::DoubtfulAuthority,

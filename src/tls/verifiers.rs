@@ -1,4 +1,4 @@
-//! Checks of the other side's certificate against a [`Trust`].
+//! Verifies the peer's certificate against a [`Trust`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,46 +18,53 @@ use crate::provider::provider;
 use crate::trust::Trust;
 use crate::trust_entry::TrustEntry;
 
-/// Verifies the clients of a listener.
+/// Verifies the certificates of a listener's clients.
 #[derive(Debug)]
-pub(crate) struct Clients {
+pub(crate) struct Clients/*>ClientVerifier*/ {
+    /// Whether a client must present a certificate.
     pub(crate) is_required: bool,
-    /// Otherwise only the client's signature of the handshake is checked.
+    /// Whether the certificate must be trusted. If false, only the client's handshake signature is
+    /// verified.
     pub(crate) checks_chain: bool,
-    /// The cluster's authority, if the certificates of its members pass too.
-    pub(crate) nodes: Option<Trust>,
+    /// The cluster's authority, if the certificates of member nodes are accepted too.
+    pub(crate) nodes/*>cluster_authority*/: Option<Trust>,
     trust: Trust,
-    issuers: Vec<DistinguishedName>,
-    /// None if no entry is an authority.
-    authorities: Option<Arc<dyn ClientCertVerifier>>,
+    /// The issuer names that the certificate request lists.
+    issuers/*>issuer_hints*/: Vec<DistinguishedName>,
+    /// Verifies chains against the authorities of the trust store. `None` if no entry is an
+    /// authority.
+    authorities/*>chain_verifier*/: Option<Arc<dyn ClientCertVerifier>>,
 }
 
-/// Verifies the servers that a client connects to.
+/// Verifies the certificates of the servers that a client connects to.
 #[derive(Debug)]
-pub(crate) struct Servers {
+pub(crate) struct Servers/*>ServerVerifier*/ {
     pub(crate) trust: Trust,
-    pub(crate) checks_name: bool,
+    /// Whether the certificate must name the host that the client connects to.
+    pub(crate) checks_name/*>checks_host_name*/: bool,
 }
 
 impl Clients {
-    /// It requires a certificate, and checks the chain.
+    /// Creates a verifier that requires a client certificate and verifies its chain.
     pub(crate) fn new(trust: &Trust) -> Self {
-        let authorities = WebPkiClientVerifier::builder_with_provider(trust.roots(), provider());
+        let chain_verifier = WebPkiClientVerifier::builder_with_provider(trust.roots(), provider());
         Self {
             is_required: true,
             checks_chain: true,
             nodes: None,
             trust: trust.clone(),
             issuers: trust.issuers(),
-            authorities: authorities.build().ok(),
+            authorities: chain_verifier.build().ok(),
         }
     }
 
-    fn is_of_member(&self, leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let (Some(nodes), Ok(parsed)) = (&self.nodes, ParsedCertificate::try_from(leaf)) else {
+    /// Returns whether `leaf` is a valid certificate that the cluster's authority issued to a
+    /// member node.
+    fn is_of_member/*>is_member_certificate*/(&self, leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
+        let (Some(cluster_authority), Ok(parsed)) = (&self.nodes, ParsedCertificate::try_from(leaf)) else {
             return false;
         };
-        let roots = nodes.roots();
+        let roots = cluster_authority.roots();
         let algorithms = provider().signature_verification_algorithms.all;
         matches!(Holder::of(leaf), Holder::Member(_))
             && verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)
@@ -65,8 +72,8 @@ impl Clients {
     }
 }
 
-/// The methods that both kinds of verifier have.
-macro_rules! signatures {
+/// Implements the handshake signature methods that client and server verifiers share.
+macro_rules! signature_methods {
     () => {
         fn verify_tls12_signature(
             &self,
@@ -112,11 +119,11 @@ impl ClientCertVerifier for Clients {
     ) -> Result<ClientCertVerified, Error> {
         if self.checks_chain && !self.is_of_member(leaf, now) {
             verify(&self.trust, leaf, now, |_| {
-                let authorities = self
+                let chain_verifier = self
                     .authorities
                     .as_ref()
                     .ok_or(CertificateError::UnknownIssuer)?;
-                authorities
+                chain_verifier
                     .verify_client_cert(leaf, intermediates, now)
                     .map(drop)
             })?;
@@ -124,7 +131,7 @@ impl ClientCertVerifier for Clients {
         Ok(ClientCertVerified::assertion())
     }
 
-    signatures!();
+    signature_methods!();
 }
 
 impl ServerCertVerifier for Servers {
@@ -153,11 +160,12 @@ impl ServerCertVerifier for Servers {
         Ok(ServerCertVerified::assertion())
     }
 
-    signatures!();
+    signature_methods!();
 }
 
-/// An entry of the trust store needs no chain.
-fn verify(
+/// Verifies `leaf` with `check_chain`. If `leaf` is itself an entry of the trust store, only its
+/// validity period is checked.
+fn verify/*>verify_leaf*/(
     trust: &Trust,
     leaf: &CertificateDer<'_>,
     now: UnixTime,
@@ -169,20 +177,22 @@ fn verify(
     }
     let is_self_issued =
         || TrustEntry::read(leaf).is_some_and(|entry| entry.issuer == entry.subject);
-    check_chain(&parsed).map_err(|why| match why {
-        // rustls objects that it is an authority's, which is not what keeps it out.
+    check_chain(&parsed).map_err(|error| match error {
+        // rustls complains that an authority is used as a leaf. The real problem is that the
+        // self-signed certificate is not trusted.
         Error::InvalidCertificate(CertificateError::Other(_)) if is_self_issued() => {
             CertificateError::UnknownIssuer.into()
         }
-        why => why,
+        error => error,
     })
 }
 
-fn check_dates(leaf: &[u8], time: UnixTime) -> Result<(), CertificateError> {
+/// Checks that the certificate `leaf`, in DER, is valid at `time`.
+fn check_dates/*>check_validity_period*/(leaf: &[u8], time: UnixTime) -> Result<(), CertificateError> {
     let certificate = Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
-    let unix =
-        |at: TimestampMs| UnixTime::since_unix_epoch(Duration::from_millis(at.0.unsigned_abs()));
-    match (unix(certificate.not_before), unix(certificate.not_after)) {
+    let to_unix_time =
+        |timestamp: TimestampMs| UnixTime::since_unix_epoch(Duration::from_millis(timestamp.0.unsigned_abs()));
+    match (to_unix_time(certificate.not_before), to_unix_time(certificate.not_after)) {
         (not_before, _) if time < not_before => {
             Err(CertificateError::NotValidYetContext { time, not_before })
         }

@@ -1,3 +1,5 @@
+//! Tests which certificates the entries of a trust store make trusted.
+
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType, IsCa, KeyPair,
     KeyUsagePurpose, date_time_ymd,
@@ -10,9 +12,10 @@ use crate::{explain, server_name};
 type Signer = CertifiedIssuer<'static, KeyPair>;
 
 const AUTHORITY: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
-const UNKNOWN: &str = "is not signed by a trusted authority";
+const UNKNOWN/*>UNTRUSTED*/: &str = "is not signed by a trusted authority";
 
-fn make(
+/// Creates a certificate that `issuer` signs, or else a self-signed one.
+fn make/*>make_certificate*/(
     name: &str,
     issuer: Option<&Signer>,
     change: impl FnOnce(&mut CertificateParams),
@@ -27,25 +30,26 @@ fn make(
     }
 }
 
-fn trust(entry: &CertificateDer<'static>) -> Trust {
+fn trust/*>trust_store_with*/(entry: &CertificateDer<'static>) -> Trust {
     Trust::from_der(vec![entry.clone()]).unwrap()
 }
 
-/// On both sides. The entry is sent behind the leaf too.
+/// Verifies `leaf` as a client and as a server against a trust store with only `entry`. The entry
+/// is also sent after the leaf.
 #[track_caller]
 fn check(entry: &CertificateDer<'static>, leaf: &CertificateDer<'_>, expected: &str) {
     let trust = trust(entry);
     let chain = [entry.clone()];
     let now = UnixTime::now();
     let client = Clients::new(&trust).verify_client_cert(leaf, &chain, now);
-    let servers = Servers {
+    let verifier = Servers {
         trust,
         checks_name: false,
     };
-    let server = servers.verify_server_cert(leaf, &chain, &server_name("a").unwrap(), &[], now);
+    let server = verifier.verify_server_cert(leaf, &chain, &server_name("a").unwrap(), &[], now);
     for refusal in [client.err(), server.err()] {
-        let said = refusal.map_or("passes".into(), |why| explain(&std::io::Error::other(why)));
-        assert!(said.contains(expected), "{said}");
+        let message = refusal.map_or("passes".into(), |error| explain(&std::io::Error::other(error)));
+        assert!(message.contains(expected), "{message}");
     }
 }
 
@@ -71,10 +75,10 @@ fn each_entry_vouches_for_itself_and_only_an_authority_for_others() {
             );
             check(entry.der(), make("billing", issuer, |_| {}).der(), UNKNOWN);
             check(entry.der(), root.der(), UNKNOWN);
-            let is_doubtful = is_ca == AUTHORITY && usages.is_empty() && issuer.is_none();
+            let is_ambiguous = is_ca == AUTHORITY && usages.is_empty() && issuer.is_none();
             assert_eq!(
                 trust(entry.der()).doubtful_authorities().len(),
-                usize::from(is_doubtful)
+                usize::from(is_ambiguous)
             );
         }
     }
@@ -94,20 +98,20 @@ fn an_entry_with_corrupt_names_is_no_authority() {
 
 #[test]
 fn an_entry_still_needs_its_dates_its_version_and_the_host_s_name() {
-    let old = make("a", None, |p| p.not_after = date_time_ymd(2000, 1, 1));
-    check(old.der(), old.der(), "expired on 2000");
+    let expired = make("a", None, |p| p.not_after = date_time_ymd(2000, 1, 1));
+    check(expired.der(), expired.der(), "expired on 2000");
     let early = make("a", None, |p| p.not_before = date_time_ymd(4000, 1, 1));
     check(early.der(), early.der(), "not valid before 4000");
-    let first = CertificateDer::from_pem_slice(include_bytes!("fixtures/version1.pem")).unwrap();
-    check(&first, &first, "version 1: sign it again");
-    assert!(trust(&first).roots().is_empty());
+    let version_1 = CertificateDer::from_pem_slice(include_bytes!("fixtures/version1.pem")).unwrap();
+    check(&version_1, &version_1, "version 1: sign it again");
+    assert!(trust(&version_1).roots().is_empty());
     let leaf = CertificateDer::from_pem_slice(include_bytes!("fixtures/leaf.pem")).unwrap();
-    let servers = Servers {
+    let verifier = Servers {
         trust: trust(&leaf),
         checks_name: true,
     };
     let passes = |host| {
-        servers
+        verifier
             .verify_server_cert(
                 &leaf,
                 &[],

@@ -1,4 +1,4 @@
-//! The authority's certificate, by which a node's certificate is verified.
+//! The certificate of the cluster's authority, against which node certificates are verified.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,31 +17,35 @@ use rustls::{CertificateError, RootCertStore};
 use super::holder::Holder;
 use crate::{Certificate, now, provider};
 
-/// Base64 characters in a line of PEM (RFC 7468).
+/// The number of base64 characters per line of PEM (RFC 7468).
 const PEM_LINE_BYTES: usize = 64;
 
+/// The certificate of the cluster's authority, without its private key. It verifies node
+/// certificates.
 #[derive(Clone, Debug)]
-pub struct Anchor {
+pub struct Anchor/*>TrustAnchor*/ {
     der: CertificateDer<'static>,
+    /// A root store that contains only this certificate.
     roots: Arc<RootCertStore>,
     not_after: TimestampMs,
 }
 
-/// SHA-256 of a certificate. It prints as `openssl x509 -fingerprint -sha256` does.
+/// The SHA-256 digest of a certificate. It is displayed as by `openssl x509 -fingerprint -sha256`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fingerprint(pub(super) [u8; 32]);
 
 impl Anchor {
-    /// Takes the first certificate of the text.
+    /// Parses the first certificate in `pem`.
     ///
     /// # Errors
-    /// What is wrong, as the end of a sentence that starts with the file's name.
+    /// If there is no valid certificate. The message is meant to follow the file's name.
     pub fn from_pem(pem: &[u8]) -> Result<Self, String> {
         let der = CertificateDer::from_pem_slice(pem).ok();
         der.and_then(Self::from_der)
             .ok_or_else(|| "holds no certificate in PEM".to_owned())
     }
 
+    /// Parses a certificate in DER. Returns `None` if it is malformed.
     pub(super) fn from_der(der: CertificateDer<'static>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(der.clone()).ok()?;
@@ -56,6 +60,7 @@ impl Anchor {
         &self.der
     }
 
+    /// Returns the time at which the authority's certificate expires.
     pub fn not_after(&self) -> TimestampMs {
         self.not_after
     }
@@ -64,7 +69,8 @@ impl Anchor {
         Fingerprint::of(&self.der)
     }
 
-    pub fn pem(&self) -> String {
+    /// Encodes the certificate as PEM.
+    pub fn pem/*>to_pem*/(&self) -> String {
         let text = STANDARD.encode(&self.der);
         let lines = text.as_bytes().chunks(PEM_LINE_BYTES);
         let lines: Vec<_> = lines.map(String::from_utf8_lossy).collect();
@@ -72,16 +78,21 @@ impl Anchor {
         format!("-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n")
     }
 
-    /// Who holds a chain, leaf first, at this moment. It checks one signature.
-    pub fn holder(&self, chain: &[CertificateDer<'_>]) -> Holder {
+    /// Verifies the first certificate of `chain` at the current time, and returns its holder.
+    /// Returns [`Holder::Other`] unless it is a valid node certificate of this authority. This
+    /// costs one signature check.
+    pub fn holder/*>verified_holder*/(&self, chain: &[CertificateDer<'_>]) -> Holder {
         let now = UnixTime::since_unix_epoch(since_epoch(now()));
-        let node = chain.first().and_then(|leaf| self.node(leaf, now).ok());
-        node.unwrap_or(Holder::Other)
+        let holder = chain.first().and_then(|leaf| self.node(leaf, now).ok());
+        holder.unwrap_or(Holder::Other)
     }
 
-    /// Refuses all but a node's certificate. The authority signs these itself: an intermediate authority that the
-    /// operator has made for clients can't make nodes.
-    pub(super) fn node(
+    /// Verifies that `leaf` is a node certificate that this authority signed directly, and returns
+    /// its holder.
+    ///
+    /// Intermediates are not accepted, so an intermediate authority that the operator created for
+    /// clients can't issue node certificates.
+    pub(super) fn node/*>verify_node_certificate*/(
         &self,
         leaf: &CertificateDer<'_>,
         now: UnixTime,
@@ -91,21 +102,22 @@ impl Anchor {
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, &[], now, algorithms)?;
         match Holder::of(leaf) {
             Holder::Other => Err(CertificateError::InvalidPurpose.into()),
-            node => Ok(node),
+            holder => Ok(holder),
         }
     }
 }
 
-/// Zero for a time before 1970.
-pub(super) fn since_epoch(at: TimestampMs) -> Duration {
-    Duration::from_millis(u64::try_from(at.0).unwrap_or(0))
+/// Converts a timestamp to the duration since 1970, or to zero if it is earlier.
+pub(super) fn since_epoch(timestamp: TimestampMs) -> Duration {
+    Duration::from_millis(u64::try_from(timestamp.0).unwrap_or(0))
 }
 
 impl Fingerprint {
-    pub(super) fn of(der: &[u8]) -> Self {
-        let mut sum = [0; 32];
-        sum.copy_from_slice(digest(&SHA256, der).as_ref());
-        Self(sum)
+    /// Computes the SHA-256 fingerprint of `der`.
+    pub(super) fn of/*>compute*/(der: &[u8]) -> Self {
+        let mut bytes = [0; 32];
+        bytes.copy_from_slice(digest(&SHA256, der).as_ref());
+        Self(bytes)
     }
 }
 

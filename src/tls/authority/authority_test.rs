@@ -1,3 +1,5 @@
+//! Tests of node certificates, join tokens, the security directory and the authority's rotation.
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -14,7 +16,9 @@ const MEMBER: Holder = Holder::Member(Membership {
     incarnation: u64::MAX - 1,
 });
 
-fn order(holder: Holder) -> Order {
+/// Returns the specification of a certificate for `holder`, with three valid hosts and an invalid
+/// one.
+fn order/*>spec_for*/(holder: Holder) -> Order {
     Order {
         holder,
         hosts: ["A.example.", "10.0.0.1", "::1", "no name"]
@@ -24,16 +28,17 @@ fn order(holder: Holder) -> Order {
     }
 }
 
-fn after(seconds: i64) -> TimestampMs {
+fn after/*>seconds_from_now*/(seconds: i64) -> TimestampMs {
     TimestampMs(now().0 + seconds * 1000)
 }
 
 #[test]
 fn only_a_valid_certificate_of_this_authority_makes_a_node() {
-    let [ours, theirs] = [(); 2].map(|()| Authority::generate(now()).unwrap());
-    let holder = |by: &Authority, holder, at| {
-        let key = by.issue(&order(holder), at).unwrap();
-        ours.anchor().holder(key.identity.chain())
+    let trusted = Authority::generate(now()).unwrap();
+    let foreign = Authority::generate(now()).unwrap();
+    let holder = |issuer: &Authority, holder, issued_at| {
+        let key = issuer.issue(&order(holder), issued_at).unwrap();
+        trusted.anchor().holder(key.identity.chain())
     };
     for issued in [
         Holder::Other,
@@ -42,33 +47,33 @@ fn only_a_valid_certificate_of_this_authority_makes_a_node() {
         Holder::Operator,
         MEMBER,
     ] {
-        assert_eq!(holder(&ours, issued, now()), issued);
-        assert_eq!(holder(&theirs, issued, now()), Holder::Other);
-        assert_eq!(holder(&ours, issued, after(-1010)), Holder::Other);
+        assert_eq!(holder(&trusted, issued, now()), issued);
+        assert_eq!(holder(&foreign, issued, now()), Holder::Other);
+        assert_eq!(holder(&trusted, issued, after(-1010)), Holder::Other);
     }
-    assert_eq!(ours.anchor().holder(&[]), Holder::Other);
+    assert_eq!(trusted.anchor().holder(&[]), Holder::Other);
 }
 
 #[test]
 fn a_certificate_is_kept_until_it_lacks_something_or_half_its_life_is_over() {
     let authority = Authority::generate(now()).unwrap();
-    let wanted = order(MEMBER);
-    let identity = authority.issue(&wanted, now()).unwrap().identity;
+    let spec = order(MEMBER);
+    let identity = authority.issue(&spec, now()).unwrap().identity;
     assert_eq!(identity.certificate().dns_names, ["a.example"]);
     assert_eq!(identity.certificate().addresses.len(), 2);
-    assert!(wanted.is_met_by(&identity, now()));
-    assert!(!wanted.is_met_by(&identity, after(1010)));
+    assert!(spec.is_met_by(&identity, now()));
+    assert!(!spec.is_met_by(&identity, after(1010)));
     assert!(!order(Holder::Blank).is_met_by(&identity, now()));
     for host in ["b.example", "10.0.0.2"] {
-        let mut more = wanted.clone();
-        more.hosts.push(host.into());
-        assert!(!more.is_met_by(&identity, now()), "{host}");
+        let mut extended = spec.clone();
+        extended.hosts.push(host.into());
+        assert!(!extended.is_met_by(&identity, now()), "{host}");
     }
-    assert!(!wanted.is_due(&identity, after(300)));
-    assert!(wanted.is_due(&identity, after(510)));
+    assert!(!spec.is_due(&identity, after(300)));
+    assert!(spec.is_due(&identity, after(510)));
     let shorter = Order {
         lifetime: Duration::from_secs(10),
-        ..wanted
+        ..spec
     };
     assert!(shorter.is_due(&identity, now()));
 }
@@ -93,18 +98,18 @@ fn no_altered_token_is_accepted() {
     let authority = Authority::generate(now()).unwrap();
     let text = authority.token(after(60), 2.try_into().ok()).text();
     let text = text.expose_secret();
-    for at in 0..text.len() {
-        let other = if &text[at..=at] == "A" { "B" } else { "A" };
-        let changed = format!("{}{other}{}", &text[..at], &text[at + 1..]);
-        for wrong in [&changed, &text[..at]] {
-            assert_eq!(wrong.parse::<Token>().err(), Some(TokenRefusal::Altered));
+    for position in 0..text.len() {
+        let replacement = if &text[position..=position] == "A" { "B" } else { "A" };
+        let changed = format!("{}{replacement}{}", &text[..position], &text[position + 1..]);
+        for altered in [&changed, &text[..position]] {
+            assert_eq!(altered.parse::<Token>().err(), Some(TokenRefusal::Altered));
         }
     }
     // The fingerprint is public, and the checksum needs no key.
     let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, b"a guess");
-    let made_up = Token::sign(&key, authority.anchor().fingerprint(), after(60), None);
-    let made_up = made_up.text().expose_secret().parse().unwrap();
-    assert_eq!(authority.check(&made_up, now()), Err(TokenRefusal::Altered));
+    let forged = Token::sign(&key, authority.anchor().fingerprint(), after(60), None);
+    let forged = forged.text().expose_secret().parse().unwrap();
+    assert_eq!(authority.check(&forged, now()), Err(TokenRefusal::Altered));
 }
 
 #[test]
@@ -114,7 +119,7 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
     let _lock = dir.lock().unwrap();
     assert!(dir.lock().unwrap_err().contains("in use"));
     assert!(dir.authority().unwrap().is_none() && !dir.has_authority());
-    // As after a kill.
+    // Simulate the temporary file that a killed process leaves.
     fs::write(dir.path().join("authority.key.new"), "half").unwrap();
     dir.create_admin().unwrap();
     let password = fs::read_to_string(dir.admin_password()).unwrap();
@@ -147,30 +152,31 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
 fn a_corrupt_authority_is_an_error_and_not_a_missing_one() {
     let temp = tempfile::tempdir().unwrap();
     let dir = Directory::at(temp.path());
-    let [one, other] = [(); 2].map(|()| Authority::generate(now()).unwrap());
-    let mixed = other.anchor().pem() + one.pem().expose_secret();
-    for (text, says) in [
+    let first = Authority::generate(now()).unwrap();
+    let second = Authority::generate(now()).unwrap();
+    let mixed = second.anchor().pem() + first.pem().expose_secret();
+    for (text, expected) in [
         (String::new(), "no certificate"),
-        (one.anchor().pem(), "no key"),
+        (first.anchor().pem(), "no key"),
         (mixed, "doesn't belong"),
     ] {
         fs::write(dir.authority_key(), text).unwrap();
-        let why = dir.authority().map(drop).unwrap_err();
-        assert!(why.contains(says), "{why}");
+        let message = dir.authority().map(drop).unwrap_err();
+        assert!(message.contains(expected), "{message}");
     }
 }
 
 #[test]
 fn nodes_that_are_one_step_apart_trust_each_other_and_no_step_is_skipped() {
-    let stored = |keys: Result<KeyRing, String>| {
+    let round_trip = |keys: Result<KeyRing, String>| {
         KeyRing::from_pem(keys.unwrap().pem().expose_secret().as_bytes()).unwrap()
     };
     let first = KeyRing::from(Authority::generate(now()).unwrap());
     let successor = || first.signer().successor(now()).unwrap();
-    let added = stored(first.add(successor()));
+    let added = round_trip(first.add(successor()));
     let new = added.next().unwrap().anchor().fingerprint().to_string();
-    let reissued = stored(stored(added.add(successor())).reissue(&new));
-    let dropped = stored(reissued.drop_old(&new));
+    let reissued = round_trip(round_trip(added.add(successor())).reissue(&new));
+    let dropped = round_trip(reissued.drop_old(&new));
     assert!(first.reissue(&new).is_err() && added.drop_old(&new).is_err());
     assert!(reissued.add(successor()).is_err());
     assert!(dropped.knows(first.signer().anchor().fingerprint()));
@@ -188,20 +194,21 @@ fn nodes_that_are_one_step_apart_trust_each_other_and_no_step_is_skipped() {
 
 #[test]
 fn a_move_reads_all_files_first_and_leaves_those_of_an_operator() {
-    let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let dir = Directory::at(from.path());
+    let source = tempfile::tempdir().unwrap();
+    let destination = tempfile::tempdir().unwrap();
+    let dir = Directory::at(source.path());
     let keys = KeyRing::from(Authority::generate(now()).unwrap());
     dir.store_authority(&keys).unwrap();
-    let own = dir.client_properties();
+    let operator_file = dir.client_properties();
     let unreadable = dir.node_address();
-    fs::write(&own, "mine").unwrap();
+    fs::write(&operator_file, "mine").unwrap();
     fs::create_dir(&unreadable).unwrap();
-    assert!(dir.move_files(to.path()).is_err());
-    assert_eq!(fs::read_dir(to.path()).unwrap().count(), 0);
+    assert!(dir.move_files(destination.path()).is_err());
+    assert_eq!(fs::read_dir(destination.path()).unwrap().count(), 0);
     fs::remove_dir(unreadable).unwrap();
     for _ in 0..2 {
-        dir.move_files(to.path()).unwrap();
-        assert!(!own.is_symlink() && from.path().join("authority.key").is_symlink());
+        dir.move_files(destination.path()).unwrap();
+        assert!(!operator_file.is_symlink() && source.path().join("authority.key").is_symlink());
         assert_eq!(fs::read_to_string(dir.client_properties()).unwrap(), "mine");
     }
 }

@@ -5,17 +5,19 @@
 //! | `authority.key` | 0600 | the authority's key and certificate; see `key_ring.rs` |
 //! | `authority.pem` | 0644 | the certificates alone: the trust store of clients |
 //! | `node.pem` | 0600 | this node's key, its certificate, and the authority's |
-//! | `admin.password`, `client.properties` | 0600 | the first administrator; only where `corelog security init` has run |
+//! | `admin.password`, `client.properties` | 0600 | the first administrator; only where `init` ran |
 //! | `node.address` | 0644 | where this node listened last, for the commands |
-//! | `tokens.json` | 0600 | the uses and revocations of join tokens that this node knows of |
-//! | `join.secret` | 0600 | only while the node joins: by it, all its attempts count as one use of the token |
-//! | `LOCK` | 0600 | nothing: the node that uses the directory holds it by `flock` |
+//! | `tokens.json` | 0600 | the uses and revocations of join tokens that this node has recorded |
+//! | `join.secret` | 0600 | only during a join: makes all attempts count as one use of the token |
+//! | `LOCK` | 0600 | nothing: the node that uses the directory locks it with `flock` |
 //!
-//! Each file is replaced by one rename. `authority.key` decides whether the directory is set up: the administrator's
-//! files are written before it, and a start makes the others from it. So a kill at any point leaves either a directory
-//! that the same command sets up, or one that a start completes.
+//! Each file is replaced atomically by a rename. The directory is initialized once `authority.key`
+//! exists. The administrator's files are written before that file, and a starting node derives the
+//! others from it. So after a crash at any point, either the same command can be repeated, or the
+//! next start completes the directory.
 //!
-//! If the directory has a link `state`, all files are in the folder that it leads to. So root can own `/etc/corelog`.
+//! If the directory has a symlink `state`, all files are in the directory that the link points to.
+//! This allows root to own `/etc/corelog`.
 
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
@@ -30,88 +32,108 @@ use super::issuer::NodeKey;
 use super::key_ring::KeyRing;
 use crate::Identity;
 
-/// The name of the first administrator.
+/// The username of the first administrator.
 pub const ADMIN: &str = "admin";
 
-const PRIVATE: u32 = 0o600;
-const PUBLIC: u32 = 0o644;
-/// Other users need the authority's certificate. And a node that runs as another user must see the keys, so that it
-/// refuses to start instead of starting without them.
+/// The permissions of files that contain secrets.
+const PRIVATE/*>PRIVATE_MODE*/: u32 = 0o600;
+/// The permissions of files that every user may read.
+const PUBLIC/*>PUBLIC_MODE*/: u32 = 0o644;
+/// The permissions of a new security directory.
+///
+/// Other users need the authority's certificate. Also, a node that runs as another user must see
+/// that the keys exist, so that it refuses to start instead of starting without them.
 const DIRECTORY_MODE: u32 = 0o755;
-const PASSWORD_BYTES: usize = 16;
+/// The number of random bytes in a generated administrator password or join secret.
+const PASSWORD_BYTES/*>SECRET_BYTES*/: usize = 16;
+/// The name of the optional symlink to the directory that actually contains the files.
 const STATE_LINK: &str = "state";
-const TOKENS: &str = "tokens.json";
-const JOIN_SECRET: &str = "join.secret";
+const TOKENS/*>TOKENS_FILE*/: &str = "tokens.json";
+const JOIN_SECRET/*>JOIN_SECRET_FILE*/: &str = "join.secret";
 
+/// A node's security directory, which stores the cluster's authority, the node's key and the first
+/// administrator's login.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Directory(PathBuf);
+pub struct Directory/*>SecurityDir*/(PathBuf);
 
-/// Where a node listens, each as `HOST:PORT`.
+/// The addresses on which a node listens, as stored in `node.address` for local commands.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeAddress {
+    /// The Kafka listener, as `HOST:PORT`.
     pub kafka: Option<String>,
     /// Whether the listener at `kafka` has TLS.
     pub has_tls: bool,
+    /// The listener for other nodes, as `HOST:PORT`.
     pub peers: Option<String>,
 }
 
 impl Directory {
-    /// Where `init` writes if nothing is said, and where nodes and commands look.
+    /// The default security directory, which `corelog security init` writes and which nodes and
+    /// commands search.
     pub const DEFAULT: &str = "/etc/corelog";
-    /// The variable of the setting `security.dir`.
-    pub const VARIABLE: &str = "CORELOG_SECURITY__DIR";
-    /// The value of that setting for a node that is to use none.
+    /// The environment variable of the setting `security.dir`.
+    pub const VARIABLE/*>ENV_VAR*/: &str = "CORELOG_SECURITY__DIR";
+    /// The value of `security.dir` that makes a node use no security directory.
     pub const OFF: &str = "off";
-    /// For a command that has found no directory: it can't know a node's `--data`.
-    pub const AFTER_JOIN: &str = "A node that has joined with a token keeps its keys in the folder 'security' of its \
+    /// The hint that a command prints if it finds no security directory. The command can't know a
+    /// node's `--data`.
+    pub const AFTER_JOIN/*>NOT_FOUND_HINT*/: &str = "A node that has joined with a token keeps its keys in the folder 'security' of its \
         data directory: name that folder in CORELOG_SECURITY__DIR.";
 
-    pub fn at(path: impl Into<PathBuf>) -> Self {
+    /// Refers to the security directory at `path`, which need not exist.
+    pub fn at/*>new*/(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
     }
 
-    /// Where a node that joins by a token keeps its files, if nothing is said.
-    pub fn within(data: &Path) -> Self {
-        Self(data.join("security"))
+    /// Returns the `security` subdirectory of `data_dir`, the default for a node that joins with a
+    /// token.
+    pub fn within/*>in_data_dir*/(data_dir: &Path) -> Self {
+        Self(data_dir.join("security"))
     }
 
-    /// The directory that a node with this data directory uses if nothing is said.
-    pub fn find(data: &Path) -> Option<Self> {
-        let places = [Self::within(data), Self::at(Self::DEFAULT)];
-        places.into_iter().find(Self::has_authority)
+    /// Returns the first default location that contains an authority: inside `data_dir`, then
+    /// `/etc/corelog`.
+    pub fn find(data_dir: &Path) -> Option<Self> {
+        let candidates = [Self::within(data_dir), Self::at(Self::DEFAULT)];
+        candidates.into_iter().find(Self::has_authority)
     }
 
-    /// For commands: the one of the variable, or else that of a node with the default data directory.
-    pub fn of_this_machine() -> Option<Self> {
+    /// Returns the security directory for a command: the one in the environment, or else that of a
+    /// node with the default data directory.
+    pub fn of_this_machine/*>from_env_or_default*/() -> Option<Self> {
         Self::of_variable_or(Path::new("corelog-data"))
     }
 
-    /// The one of the variable, or else that of a node with this data directory.
-    pub fn of_variable_or(data: &Path) -> Option<Self> {
+    /// Returns the directory in `CORELOG_SECURITY__DIR`, or `None` if that is `off`. If the
+    /// variable is unset or empty, falls back to [`Directory::find`].
+    pub fn of_variable_or/*>from_env_or_find*/(data_dir: &Path) -> Option<Self> {
         match std::env::var_os(Self::VARIABLE).filter(|path| !path.is_empty()) {
             Some(path) => (path != Self::OFF).then(|| Self::at(path)),
-            None => Self::find(data),
+            None => Self::find(data_dir),
         }
     }
 
+    /// Returns the directory's path, without following the `state` symlink.
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// The folder in which the files are written.
-    pub fn files(&self) -> PathBuf {
-        let linked = self.0.join(STATE_LINK).read_link();
-        linked.map_or_else(|_| self.0.clone(), |to| self.0.join(to))
+    /// Returns the directory that contains the files: the target of the `state` symlink if there is
+    /// one, or else this directory.
+    pub fn files/*>files_dir*/(&self) -> PathBuf {
+        let link_target = self.0.join(STATE_LINK).read_link();
+        link_target.map_or_else(|_| self.0.clone(), |target| self.0.join(target))
     }
 
-    /// Moves the files into the folder `to`, and leaves a link in the place of each. They count there from when the link
-    /// `state` exists. It may be repeated after a kill.
+    /// Moves the files into `destination`, and leaves a symlink in place of each. The move takes
+    /// effect when the `state` symlink is created. It can be repeated after a crash.
     ///
     /// # Errors
-    /// A node uses the directory, `to` has another authority, or what could not be read or written.
-    pub fn move_files(&self, to: &Path) -> Result<(), String> {
+    /// If a node is using the directory, `destination` has another authority, or a file can't be
+    /// read or written.
+    pub fn move_files(&self, destination: &Path) -> Result<(), String> {
         let _lock = self.lock()?;
-        let target = Self::at(to);
+        let target = Self::at(destination);
         let files = |dir: &Self| {
             [
                 (dir.authority_key(), PRIVATE),
@@ -123,24 +145,26 @@ impl Directory {
                 (dir.files().join(TOKENS), PRIVATE),
             ]
         };
+        // If the `state` symlink exists, an earlier call has already copied the files.
         if self.files() == self.0 {
-            let theirs = target
+            let target_authority = target
                 .authority()?
                 .map(|keys| keys.signer().anchor().fingerprint());
-            let ours = self.authority()?;
-            if theirs.is_some_and(|theirs| !ours.is_some_and(|ours| ours.knows(theirs))) {
+            let source_keys = self.authority()?;
+            if target_authority.is_some_and(|target_authority| !source_keys.is_some_and(|source_keys| source_keys.knows(target_authority))) {
                 return Err(format!(
                     "{} has another authority: move it away first",
-                    to.display()
+                    destination.display()
                 ));
             }
-            // All is read first, so a file that can't be read leaves no second copy of a key.
+            // Read everything first, so that an unreadable file leaves no second copy of a key.
             let mut links = Vec::new();
             let mut copies = Vec::new();
             for ((old, mode), (new, _)) in files(self).into_iter().zip(files(&target)) {
-                // An operator's link stays one, because its file may be renewed by another program.
-                if let Ok(linked) = old.read_link() {
-                    links.push((new, self.0.join(linked)));
+                // An operator's symlink stays a symlink, because another program may renew its
+                // target.
+                if let Ok(link_target) = old.read_link() {
+                    links.push((new, self.0.join(link_target)));
                 } else if self.is_operators(&old) {
                     links.push((new, old));
                 } else if let Some(bytes) = self.read(&old)? {
@@ -148,88 +172,99 @@ impl Directory {
                 }
             }
             for (new, file) in links {
-                let linked = std::path::absolute(&file);
-                target.link(&new, &linked.map_err(|e| self.failed("find", &file, &e))?)?;
+                let link_target = std::path::absolute(&file);
+                target.link(&new, &link_target.map_err(|error| self.failed("find", &file, &error))?)?;
             }
             for (new, bytes, mode) in copies {
                 target.write(&new, bytes.expose_secret(), mode)?;
             }
-            self.link(&self.0.join(STATE_LINK), to)?;
+            self.link(&self.0.join(STATE_LINK), destination)?;
         }
         for name in files(self).iter().filter_map(|(path, _)| path.file_name()) {
             let old = self.0.join(name);
-            let stays = self.files().join(name).is_symlink() && !old.is_symlink();
-            if !stays {
+            // The destination links back to an operator's file, so that file must not become a
+            // link.
+            let stays_in_place = self.files().join(name).is_symlink() && !old.is_symlink();
+            if !stays_in_place {
                 self.link(&old, &Path::new(STATE_LINK).join(name))?;
             }
         }
         self.delete(&self.0.join("LOCK"))
     }
 
-    /// Whether this is a login that [`Directory::create_admin`] has not left so. It keeps its place, owner and mode.
-    fn is_operators(&self, path: &Path) -> bool {
-        let (Ok(file), Ok(folder)) = (path.metadata(), self.0.metadata()) else {
+    /// Returns whether `path` is `admin.password` or `client.properties`, and differs from how
+    /// [`Directory::create_admin`] leaves these files. A move keeps the location, owner and mode of
+    /// such a file.
+    fn is_operators/*>is_operator_login_file*/(&self, path: &Path) -> bool {
+        let (Ok(file), Ok(dir)) = (path.metadata(), self.0.metadata()) else {
             return false;
         };
-        let password = self.admin_password();
-        let is_ours =
-            password.exists() && file.uid() == folder.uid() && file.mode() & 0o777 == PRIVATE;
-        !is_ours && (path == password || path == self.client_properties())
+        let password_path = self.admin_password();
+        let is_generated =
+            password_path.exists() && file.uid() == dir.uid() && file.mode() & 0o777 == PRIVATE;
+        !is_generated && (path == password_path || path == self.client_properties())
     }
 
-    /// Durable when it returns.
-    fn link(&self, path: &Path, to: &Path) -> Result<(), String> {
-        let new = path.with_added_extension("new");
-        self.delete(&new)?;
-        let linked = symlink(to, &new).and_then(|()| fs::rename(&new, path));
+    /// Atomically and durably replaces `path` with a symlink to `target`.
+    fn link/*>replace_with_symlink*/(&self, path: &Path, target: &Path) -> Result<(), String> {
+        let temp_path = path.with_added_extension("new");
+        self.delete(&temp_path)?;
+        let linked = symlink(target, &temp_path).and_then(|()| fs::rename(&temp_path, path));
         let synced = linked.and_then(|()| File::open(&self.0)?.sync_all());
-        synced.map_err(|e| self.failed("link", path, &e))
+        synced.map_err(|error| self.failed("link", path, &error))
     }
 
-    pub fn authority_certificate(&self) -> PathBuf {
+    /// Returns the path of `authority.pem`, the trust store for clients.
+    pub fn authority_certificate/*>authority_certificate_path*/(&self) -> PathBuf {
         self.files().join("authority.pem")
     }
 
-    pub fn authority_key(&self) -> PathBuf {
+    /// Returns the path of `authority.key`, which has the authority's key and certificate.
+    pub fn authority_key/*>authority_key_path*/(&self) -> PathBuf {
         self.files().join("authority.key")
     }
 
-    pub fn node_key_store(&self) -> PathBuf {
+    /// Returns the path of `node.pem`, which has the node's key and certificate chain.
+    pub fn node_key_store/*>node_key_store_path*/(&self) -> PathBuf {
         self.files().join("node.pem")
     }
 
-    pub fn admin_password(&self) -> PathBuf {
+    pub fn admin_password/*>admin_password_path*/(&self) -> PathBuf {
         self.files().join("admin.password")
     }
 
-    pub fn client_properties(&self) -> PathBuf {
+    /// Returns the path of the first administrator's `client.properties`.
+    pub fn client_properties/*>client_properties_path*/(&self) -> PathBuf {
         self.files().join("client.properties")
     }
 
-    pub fn node_address(&self) -> PathBuf {
+    /// Returns the path of `node.address`, which records where the node last listened.
+    pub fn node_address/*>node_address_path*/(&self) -> PathBuf {
         self.files().join("node.address")
     }
 
-    /// Also true for a node that was removed: it has only the certificate.
+    /// Returns whether the authority's key or certificate exists. A node that was removed from its
+    /// cluster has only the certificate.
     pub fn has_authority(&self) -> bool {
         self.authority_key().exists() || self.authority_certificate().exists()
     }
 
-    /// Takes the directory for this process, until the file is closed. Creates it if it is missing.
+    /// Locks the directory until the returned file is closed. Creates the directory if it is
+    /// missing.
     ///
     /// # Errors
-    /// Another process has it, or it can't be written.
+    /// If another process holds the lock, or the directory is not writable.
     pub fn lock(&self) -> Result<File, String> {
         let mut builder = DirBuilder::new();
-        let made = builder.recursive(true).mode(DIRECTORY_MODE).create(&self.0);
-        made.map_err(|e| self.failed("create", &self.0, &e))?;
+        let created = builder.recursive(true).mode(DIRECTORY_MODE).create(&self.0);
+        created.map_err(|error| self.failed("create", &self.0, &error))?;
         let path = self.files().join("LOCK");
         let mut options = File::options();
         let file = options.create(true).write(true).mode(PRIVATE).open(&path);
-        let file = file.map_err(|e| self.failed("open", &path, &e))?;
+        let file = file.map_err(|error| self.failed("open", &path, &error))?;
         match file.try_lock() {
             Ok(()) => Ok(file),
-            Err(TryLockError::Error(e)) => Err(self.failed("lock", &path, &e)),
+            Err(TryLockError::Error(error)) => Err(self.failed("lock", &path, &error)),
             Err(TryLockError::WouldBlock) => Err(format!(
                 "{} is in use by another process: each node needs a --security-dir DIR of its own",
                 self.0.display()
@@ -237,15 +272,15 @@ impl Directory {
         }
     }
 
-    /// None if the directory lacks the authority's key.
+    /// Reads the key ring from `authority.key`. Returns `None` if the file doesn't exist.
     ///
     /// # Errors
-    /// The file can't be read, or is corrupt.
-    pub fn authority(&self) -> Result<Option<KeyRing>, String> {
+    /// If the file can't be read, or is corrupt.
+    pub fn authority/*>load_authority*/(&self) -> Result<Option<KeyRing>, String> {
         let path = self.authority_key();
-        let corrupt = |why| {
+        let corrupt = |reason| {
             format!(
-                "{} {why}: restore it from another node, or delete it and start with --token",
+                "{} {reason}: restore it from another node, or delete it and start with --token",
                 path.display()
             )
         };
@@ -253,12 +288,14 @@ impl Directory {
         self.read(&path)?.map(parse).transpose().map_err(corrupt)
     }
 
-    /// Durable when it returns. Files that say the same already are left alone.
+    /// Durably writes `authority.key` and `authority.pem`, and deletes the join secret. Files that
+    /// are up to date are not rewritten.
     ///
     /// # Errors
-    /// What could not be written.
+    /// If a file can't be written, or the existing key file is unreadable or corrupt.
     pub fn store_authority(&self, keys: &KeyRing) -> Result<(), String> {
-        // The file may be a read-only mount, and spell the same keys in another way.
+        // Compare the parsed keys. The file may be mounted read-only, with the same keys formatted
+        // differently.
         let pem = keys.pem();
         let stored = self.authority()?.map(|stored| stored.pem());
         if stored.is_none_or(|stored| stored.expose_secret() != pem.expose_secret()) {
@@ -269,67 +306,74 @@ impl Directory {
         self.delete(&self.files().join(JOIN_SECRET))
     }
 
-    /// It is drawn at the first call, and deleted once the authority's key is stored.
+    /// Returns the secret that makes all join attempts of this node count as one use of its token.
+    /// It is generated at the first call, and deleted once the authority's key is stored.
     ///
     /// # Errors
-    /// What could not be read or written.
-    pub fn join_secret(&self) -> Result<SecretString, String> {
+    /// If the file can't be read or written.
+    pub fn join_secret/*>load_or_create_join_secret*/(&self) -> Result<SecretString, String> {
         let path = self.files().join(JOIN_SECRET);
         let secret = stored_or_drawn(self.read(&path)?.as_ref());
         self.write(&path, secret.expose_secret(), PRIVATE)?;
         Ok(secret)
     }
 
-    /// What [`Directory::store_tokens`] has written, if anything.
+    /// Reads the JSON that [`Directory::store_tokens`] wrote, if there is any.
     ///
     /// # Errors
-    /// The file can't be read.
-    pub fn tokens(&self) -> Result<Option<Vec<u8>>, String> {
+    /// If the file can't be read.
+    pub fn tokens/*>load_tokens*/(&self) -> Result<Option<Vec<u8>>, String> {
         let stored = self.read(&self.files().join(TOKENS))?;
         Ok(stored.map(|json| json.expose_secret().to_vec()))
     }
 
+    /// Durably writes `tokens.json`, the uses and revocations of join tokens.
+    ///
     /// # Errors
-    /// What could not be written.
+    /// If the file can't be written.
     pub fn store_tokens(&self, json: &str) -> Result<(), String> {
         self.write(&self.files().join(TOKENS), json, PRIVATE)
     }
 
-    /// None if there is none that can be used; then the node issues another one.
-    pub fn node_key(&self) -> Option<Identity> {
+    /// Reads the node's key and certificate chain. Returns `None` if they are missing or unusable,
+    /// and the node then issues new ones.
+    pub fn node_key/*>load_node_key*/(&self) -> Option<Identity> {
         let pem = self.read(&self.node_key_store()).ok()??;
         Identity::from_pem(pem.expose_secret(), None).ok()
     }
 
+    /// Durably writes the node's key and certificate chain to `node.pem`.
+    ///
     /// # Errors
-    /// What could not be written.
+    /// If the file can't be written.
     pub fn store_node_key(&self, key: &NodeKey) -> Result<(), String> {
         self.write(&self.node_key_store(), key.pem.expose_secret(), PRIVATE)
     }
 
-    /// For a node that has left its cluster. It needs a token to come back.
+    /// Deletes the authority's key and the node's key, after the node has left its cluster. It
+    /// needs a token to join again.
     ///
     /// # Errors
-    /// What could not be deleted.
+    /// If a file can't be deleted.
     pub fn delete_keys(&self) -> Result<(), String> {
         self.delete(&self.authority_key())?;
         self.delete(&self.node_key_store())?;
-        self.sync().map_err(|e| self.failed("flush", &self.0, &e))
+        self.sync().map_err(|error| self.failed("flush", &self.0, &error))
     }
 
-    /// Draws the first administrator's password, and writes the settings of a client that logs in with it. A password
-    /// that is there already stays.
+    /// Generates the first administrator's password, and writes a `client.properties` that logs in
+    /// with it. An existing password is kept.
     ///
     /// # Errors
-    /// What could not be written, or another `client.properties` is in the way.
+    /// If a file can't be written, or a different `client.properties` exists.
     pub fn create_admin(&self) -> Result<(), String> {
         let stored = self.read(&self.admin_password())?;
         let password = stored_or_drawn(stored.as_ref());
         let properties = self.admin_properties(&password)?;
         let path = self.client_properties();
         let properties = properties.expose_secret();
-        let found = self.read(&path)?;
-        if found.is_some_and(|found| found.expose_secret() != properties.as_bytes()) {
+        let existing = self.read(&path)?;
+        if existing.is_some_and(|existing| existing.expose_secret() != properties.as_bytes()) {
             let path = path.display();
             return Err(format!("{path} exists already: move it away first"));
         }
@@ -340,9 +384,12 @@ impl Directory {
         self.write(&path, properties, PRIVATE)
     }
 
+    /// Returns the text of a `client.properties` that logs in as the first administrator.
     fn admin_properties(&self, password: &SecretString) -> Result<SecretString, String> {
-        let trusted = std::path::absolute(self.authority_certificate());
-        let trusted = trusted.map_err(|e| self.failed("find", &self.0, &e))?;
+        let trust_store = std::path::absolute(self.authority_certificate());
+        let trust_store = trust_store.map_err(|error| self.failed("find", &self.0, &error))?;
+        // The password is escaped twice: for the quoted JAAS string, and then for the properties
+        // file.
         let password = password.expose_secret().replace('\\', "\\\\");
         let text = format!(
             "security.protocol=SASL_SSL\n\
@@ -351,14 +398,15 @@ impl Directory {
              sasl.mechanism=SCRAM-SHA-512\n\
              sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
              username=\"{ADMIN}\" password=\"{}\";\n",
-            escaped(&trusted.to_string_lossy()),
+            escaped(&trust_store.to_string_lossy()),
             escaped(&password.replace('"', "\\\"")),
         );
         Ok(text.into())
     }
 
-    /// Empty if no node has run with this directory.
-    pub fn address(&self) -> NodeAddress {
+    /// Reads the addresses on which the node last listened. They are empty if no node has used this
+    /// directory.
+    pub fn address/*>load_address*/(&self) -> NodeAddress {
         let text = fs::read_to_string(self.node_address()).unwrap_or_default();
         let value = |key: &str| {
             let value = text.lines().find_map(|line| line.strip_prefix(key));
@@ -371,66 +419,75 @@ impl Directory {
         }
     }
 
-    /// Where the node of this directory serves Kafka's clients.
-    pub fn bootstrap(&self) -> Option<String> {
+    /// Returns the stored `HOST:PORT` of the node's Kafka listener.
+    pub fn bootstrap/*>bootstrap_server*/(&self) -> Option<String> {
         self.address().kafka
     }
 
+    /// Durably writes the node's listener addresses to `node.address`.
+    ///
     /// # Errors
-    /// What could not be written.
+    /// If the file can't be written.
     pub fn store_address(&self, address: &NodeAddress) -> Result<(), String> {
         let lines = [
             ("bootstrap.servers", &address.kafka),
             ("tls", &Some(address.has_tls.to_string())),
             ("peers", &address.peers),
         ];
-        let lines = lines.map(|(key, value)| value.as_ref().map(|at| format!("{key}={at}\n")));
+        let lines = lines.map(|(key, value)| value.as_ref().map(|value| format!("{key}={value}\n")));
         let text: String = lines.into_iter().flatten().collect();
         self.write(&self.node_address(), &text, PUBLIC)
     }
 
-    fn read(&self, path: &Path) -> Result<Option<SecretSlice<u8>>, String> {
+    /// Reads a file that may contain secrets. Returns `None` if it doesn't exist.
+    fn read/*>read_file*/(&self, path: &Path) -> Result<Option<SecretSlice<u8>>, String> {
         match fs::read(path) {
             Ok(bytes) => Ok(Some(bytes.into())),
-            Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
-            Err(e) => Err(self.failed("read", path, &e)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(self.failed("read", path, &error)),
         }
     }
 
-    /// Writes nothing if the file has this text already, so a start needs no free space.
-    fn write(&self, path: &Path, text: impl AsRef<[u8]>, mode: u32) -> Result<(), String> {
-        let found = self.read(path).ok().flatten();
-        if found.is_some_and(|found| found.expose_secret() == text.as_ref()) {
+    /// Atomically and durably replaces a file. Writes nothing if the file already has these
+    /// contents, so that a node can start on a full disk.
+    fn write/*>write_file*/(&self, path: &Path, contents: impl AsRef<[u8]>, mode: u32) -> Result<(), String> {
+        let existing = self.read(path).ok().flatten();
+        if existing.is_some_and(|existing| existing.expose_secret() == contents.as_ref()) {
             return Ok(());
         }
-        let new = path.with_added_extension("new");
-        // A file that a kill has left may have another mode. If it stays, the next call says so.
-        drop(fs::remove_file(&new));
+        let temp_path = path.with_added_extension("new");
+        // A temporary file left by a crash may have another mode. If it can't be removed,
+        // `create_new` fails below.
+        drop(fs::remove_file(&temp_path));
         let replace = || {
             let mut options = File::options();
-            let mut file = options.create_new(true).write(true).mode(mode).open(&new)?;
+            let mut file = options.create_new(true).write(true).mode(mode).open(&temp_path)?;
             // The umask of a service would hide the public files from clients.
             file.set_permissions(Permissions::from_mode(mode))?;
-            file.write_all(text.as_ref())?;
+            file.write_all(contents.as_ref())?;
             file.sync_all()?;
-            fs::rename(&new, path)?;
+            fs::rename(&temp_path, path)?;
             self.sync()
         };
-        replace().map_err(|e| self.failed("write", path, &e))
+        replace().map_err(|error| self.failed("write", path, &error))
     }
 
-    fn delete(&self, path: &Path) -> Result<(), String> {
+    /// Deletes a file if it exists.
+    fn delete/*>delete_file*/(&self, path: &Path) -> Result<(), String> {
         match fs::remove_file(path) {
-            Err(e) if e.kind() != ErrorKind::NotFound => Err(self.failed("delete", path, &e)),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(self.failed("delete", path, &error)),
             _ => Ok(()),
         }
     }
 
-    fn sync(&self) -> io::Result<()> {
+    /// Flushes the directory that contains the files, which makes renames and deletions durable.
+    fn sync/*>sync_dir*/(&self) -> io::Result<()> {
         File::open(self.files())?.sync_all()
     }
 
-    fn failed(&self, verb: &str, path: &Path, error: &io::Error) -> String {
+    /// Formats a failed file operation. Adds a remedy for missing permissions and for a read-only
+    /// file system.
+    fn failed/*>describe_io_error*/(&self, verb: &str, path: &Path, error: &io::Error) -> String {
         let dir = self.files().display().to_string();
         let remedy = match error.kind() {
             ErrorKind::PermissionDenied => format!(
@@ -446,7 +503,8 @@ impl Directory {
     }
 }
 
-fn stored_or_drawn(stored: Option<&SecretSlice<u8>>) -> SecretString {
+/// Returns the `stored` secret without surrounding whitespace, or else generates one in hex.
+fn stored_or_drawn/*>stored_or_random_secret*/(stored: Option<&SecretSlice<u8>>) -> SecretString {
     if let Some(text) = stored {
         return String::from_utf8_lossy(text.expose_secret()).trim().into();
     }
@@ -455,12 +513,12 @@ fn stored_or_drawn(stored: Option<&SecretSlice<u8>>) -> SecretString {
     bytes.map(|byte| format!("{byte:02x}")).concat().into()
 }
 
-/// As a value of Java's properties, which are read as Latin-1.
-fn escaped(text: &str) -> String {
-    let each = text.encode_utf16().map(|unit| match u8::try_from(unit) {
+/// Escapes `text` as an ASCII value for a Java properties file, which Java reads as Latin-1.
+fn escaped/*>escape_property_value*/(text: &str) -> String {
+    let pieces = text.encode_utf16().map(|unit| match u8::try_from(unit) {
         Ok(b'\\') => "\\\\".to_owned(),
         Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
         _ => format!("\\u{unit:04x}"),
     });
-    each.collect()
+    pieces.collect()
 }

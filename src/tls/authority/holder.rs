@@ -1,55 +1,65 @@
-//! What a certificate says about its holder.
+//! The role in the cluster that a certificate gives its holder.
 //!
-//! A node's certificate has one of these among its alternative names. The subject means nothing, because operators
-//! choose the subjects of clients' certificates freely.
+//! A node's certificate has one of these URIs among its subject alternative names. The subject is
+//! ignored, because operators choose the subjects of client certificates freely.
 //!
 //! | URI | holder |
 //! |---|---|
-//! | `urn:corelog:node` | a node that is no member yet |
+//! | `urn:corelog:node` | a node that is not a member yet |
 //! | `urn:corelog:node:NODE:REPLICA:INCARNATION` | a member; the incarnation has 16 hex digits |
-//! | `urn:corelog:node:applicant` | a machine that has shown a token, and lacks the authority's key |
-//! | `urn:corelog:node:operator` | a command that has the authority's key. `urn:corelog:node` follows, for earlier versions |
+//! | `urn:corelog:node:applicant` | a machine with a token, but without the authority's key |
+//! | `urn:corelog:node:operator` | a command that has the authority's key |
+//!
+//! In an operator's certificate, `urn:corelog:node` follows as a second URI, for earlier versions.
 
 use corelog_base::NodeId;
 
 use crate::Certificate;
 
+/// The prefix of the URI that marks a node certificate.
 const URN: &str = "urn:corelog:node";
 
-/// Who has shown a certificate.
+/// The role in the cluster of the party that presented a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Holder {
-    /// A client, or somebody without a certificate.
+pub enum Holder/*>CertificateHolder*/ {
+    /// A client, or any other party without a valid node certificate.
     Other,
-    /// A node that is no member yet. It may ask for its cluster, and gets no records.
-    Blank,
+    /// A node that has the authority's key, but is not a member yet. It may look for its cluster,
+    /// and receives no records.
+    Blank/*>UnjoinedNode*/,
+    /// A node that is a member of the cluster.
     Member(Membership),
-    /// As `Blank`, but it lacks the authority's key. So it may not send what `corelog security` sends.
+    /// A machine that has presented a join token and is not a member yet. It lacks the authority's
+    /// key, so it may not send the requests of `corelog security`.
     Applicant,
-    /// `corelog security`. Its key is never stored, so it proves that its holder has read the authority's key.
+    /// The command `corelog security`. The key of this certificate is never stored, so it proves
+    /// that the holder has read the authority's key.
     Operator,
 }
 
-/// A node's place in its cluster.
+/// The identity of a cluster member, as stated in its certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Membership {
+pub struct Membership/*>CertifiedMember*/ {
     pub node: NodeId,
-    /// The id of its replica of the metadata. Unlike a node id, it is never given out again.
+    /// The replica id of the node's metadata replica. Unlike a node id, it is never reused.
     pub replica: u64,
-    /// Of its data directory.
+    /// The random number that identifies the node's data directory.
     pub incarnation: u64,
 }
 
 impl Holder {
-    /// Only reads the certificate. So it must have been verified against the cluster's authority and no other one;
-    /// otherwise use [`super::Anchor::holder`].
-    pub fn of(leaf: &[u8]) -> Self {
+    /// Reads the holder from a certificate in DER, without verifying it.
+    ///
+    /// The certificate must already be verified against the cluster's authority and no other one.
+    /// Otherwise use [`super::Anchor::holder`].
+    pub fn of/*>from_certificate*/(leaf: &[u8]) -> Self {
         let uris = Certificate::parse(leaf).map(|certificate| certificate.uris);
         let holder = uris.iter().flatten().find_map(|uri| Self::parse(uri));
         holder.unwrap_or(Self::Other)
     }
 
-    fn parse(uri: &str) -> Option<Self> {
+    /// Parses a `urn:corelog:node` URI. Returns `None` for any other URI.
+    fn parse/*>from_uri*/(uri: &str) -> Option<Self> {
         let rest = uri.strip_prefix(URN)?;
         match rest.split(':').collect::<Vec<_>>()[..] {
             [""] => Some(Self::Blank),
@@ -64,6 +74,7 @@ impl Holder {
         }
     }
 
+    /// Returns the URIs that identify this holder among a certificate's subject alternative names.
     pub(super) fn uris(self) -> Vec<String> {
         match self {
             Self::Other => Vec::new(),
@@ -78,6 +89,7 @@ impl Holder {
         }
     }
 
+    /// Returns the common name (CN) for the subject of this holder's certificate.
     pub(super) fn common_name(self) -> String {
         match self {
             Self::Other => "corelog-client".to_owned(),

@@ -1,4 +1,4 @@
-//! The authority's key, and what it signs: certificates of nodes, and join tokens.
+//! The cluster's certificate authority, which signs node certificates and join tokens.
 
 use std::net::IpAddr;
 use std::num::NonZeroU16;
@@ -21,115 +21,129 @@ use super::token::{Token, TokenRefusal};
 use crate::{Certificate, Identity};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Only an operator replaces the authority, because every client needs the new one.
+/// The validity period of an authority's certificate. It is long because only an operator replaces
+/// the authority: every client needs the new one.
 const AUTHORITY_LIFETIME: Duration = DAY.saturating_mul(20 * 365);
-/// A certificate is valid from so long ago, because the clocks of other machines may be late.
-const BACKDATED: Duration = DAY;
+/// How long before its creation a certificate becomes valid, because the clocks of other machines
+/// may be behind.
+const BACKDATED/*>BACKDATE_PERIOD*/: Duration = DAY;
 
-/// In an authority's name, between the name of the cluster's first authority and a random number.
+/// The separator in a successor authority's name, between the name of the cluster's first authority
+/// and a random number.
 const RENEWAL: &str = " renewal ";
 
-/// The part of a subject that an authority shares with those that replace it.
+/// Returns an authority's subject without its renewal suffix. The result is the same for an
+/// authority and all its successors.
 pub fn lineage(subject: &str) -> &str {
     subject
         .split_once(RENEWAL)
         .map_or(subject, |(first, _)| first)
 }
 
-pub struct Authority {
+/// The cluster's certificate authority with its private key. It signs node certificates and join
+/// tokens.
+pub struct Authority/*>CertificateAuthority*/ {
+    /// The authority's certificate.
     anchor: Anchor,
+    /// The private key and the issuer name with which certificates are signed.
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// What a certificate is to say.
+/// The desired contents of a certificate that the cluster's authority issues.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Order {
+pub struct Order/*>CertificateSpec*/ {
     pub holder: Holder,
-    /// Names and addresses at which clients reach the node. One that no certificate can name is left out.
+    /// The host names and IP addresses at which clients reach the node. Invalid names are left out
+    /// of the certificate.
     pub hosts: Vec<String>,
+    /// How long the certificate is valid after it is issued.
     pub lifetime: Duration,
 }
 
-/// A new key with its certificate.
+/// A newly issued private key with its certificate chain, both parsed and as PEM.
 pub struct NodeKey {
     pub identity: Identity,
-    /// The key, its certificate, and the authority's.
+    /// The private key, its certificate, and the authority's certificate, in PEM.
     pub pem: SecretString,
 }
 
 impl Authority {
-    /// A new authority with a P-256 key.
+    /// Generates a self-signed authority with a P-256 key.
     ///
     /// # Errors
-    /// The library for cryptography has failed.
+    /// If the cryptography library fails.
     pub fn generate(now: TimestampMs) -> Result<Self, String> {
         Self::generate_with(&PKCS_ECDSA_P256_SHA256, new_name(), now)
     }
 
-    /// A new authority to replace this one.
+    /// Generates an authority to replace this one, with the same [`lineage`].
     ///
     /// # Errors
-    /// The library for cryptography has failed.
-    pub fn successor(&self, now: TimestampMs) -> Result<Self, String> {
-        let own = Certificate::parse(self.anchor.certificate()).map_err(|e| e.to_string())?;
-        let first = lineage(&own.subject).trim_start_matches("CN=");
-        let name = format!("{first}{RENEWAL}{:016x}", entropy());
+    /// If the cryptography library fails.
+    pub fn successor/*>generate_successor*/(&self, now: TimestampMs) -> Result<Self, String> {
+        let certificate = Certificate::parse(self.anchor.certificate()).map_err(|error| error.to_string())?;
+        let original_name = lineage(&certificate.subject).trim_start_matches("CN=");
+        let name = format!("{original_name}{RENEWAL}{:016x}", entropy());
         Self::generate_with(&PKCS_ECDSA_P256_SHA256, name, now)
     }
 
-    /// As [`Authority::generate`], with Ed25519 keys. Their signatures have a constant length, so a seed replays.
+    /// Generates an authority with an Ed25519 key. Its signatures have a constant length, which
+    /// keeps a simulation deterministic.
     ///
     /// # Errors
-    /// The library for cryptography has failed.
+    /// If the cryptography library fails.
     pub fn for_simulation(now: TimestampMs) -> Result<Self, String> {
         Self::generate_with(&PKCS_ED25519, new_name(), now)
     }
 
+    /// Generates a self-signed authority with the common name `name` and a key for `algorithm`.
     fn generate_with(
-        kind: &'static SignatureAlgorithm,
+        algorithm: &'static SignatureAlgorithm,
         name: String,
         now: TimestampMs,
     ) -> Result<Self, String> {
-        let failed = |error| format!("make the authority: {error}");
+        let failed = |error| format!("generate the certificate authority: {error}");
         let mut params = params(name, now, AUTHORITY_LIFETIME);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate_for(kind).map_err(failed)?;
+        let key = KeyPair::generate_for(algorithm).map_err(failed)?;
         let certificate = params.self_signed(&key).map_err(failed)?;
         Self::from_pem((key.serialize_pem() + &certificate.pem()).as_bytes())
     }
 
-    /// Reads what [`Authority::pem`] has written.
+    /// Parses the output of [`Authority::pem`].
     ///
     /// # Errors
-    /// What is wrong, as the end of a sentence that starts with the file's name.
+    /// If the key or the certificate is missing or invalid, or they don't match. The message is
+    /// meant to follow the file's name.
     pub fn from_pem(pem: &[u8]) -> Result<Self, String> {
         let anchor = Anchor::from_pem(pem)?;
         let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| "holds no key in PEM")?;
-        let pair = KeyPair::try_from(&key).map_err(|e| format!("holds no usable key ({e})"))?;
+        let key_pair = KeyPair::try_from(&key).map_err(|error| format!("holds no usable key ({error})"))?;
         Identity::from_der(vec![anchor.certificate().clone()], key)
             .map_err(|_| "holds a key that doesn't belong to its certificate")?;
-        let issuer = Issuer::from_ca_cert_der(anchor.certificate(), pair);
-        let issuer = issuer.map_err(|e| format!("holds no authority ({e})"))?;
+        let issuer = Issuer::from_ca_cert_der(anchor.certificate(), key_pair);
+        let issuer = issuer.map_err(|error| format!("holds no authority ({error})"))?;
         Ok(Self { anchor, issuer })
     }
 
-    /// The key and the certificate.
-    pub fn pem(&self) -> SecretString {
+    /// Encodes the private key and the certificate as PEM.
+    pub fn pem/*>to_pem*/(&self) -> SecretString {
         (self.issuer.key().serialize_pem() + &self.anchor.pem()).into()
     }
 
+    /// Returns the authority's certificate.
     pub fn anchor(&self) -> &Anchor {
         &self.anchor
     }
 
-    /// Makes a new key, and signs its certificate.
+    /// Generates a private key, and signs a certificate for it according to `spec`.
     ///
     /// # Errors
-    /// The library for cryptography has failed.
-    pub fn issue(&self, order: &Order, now: TimestampMs) -> Result<NodeKey, String> {
+    /// If the cryptography library fails.
+    pub fn issue(&self, spec: &Order, now: TimestampMs) -> Result<NodeKey, String> {
         let failed = |error| format!("issue a certificate: {error}");
-        let mut params = params(order.holder.common_name(), now, order.lifetime);
+        let mut params = params(spec.holder.common_name(), now, spec.lifetime);
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -137,21 +151,22 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        params.subject_alt_names = order.names().collect();
-        for uri in order.holder.uris() {
+        params.subject_alt_names = spec.names().collect();
+        for uri in spec.holder.uris() {
             let uri = SanType::URI(uri.try_into().map_err(failed)?);
             params.subject_alt_names.push(uri);
         }
         let key = KeyPair::generate_for(self.issuer.key().algorithm()).map_err(failed)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         let pem = key.serialize_pem() + &certificate.pem() + &self.anchor.pem();
-        let identity = Identity::from_pem(pem.as_bytes(), None).map_err(|e| e.to_string())?;
+        let identity = Identity::from_pem(pem.as_bytes(), None).map_err(|error| error.to_string())?;
         let pem = pem.into();
         Ok(NodeKey { identity, pem })
     }
 
-    /// A token that lets machines join until `expires`. It is signed, so it works before any node runs.
-    pub fn token(&self, expires: TimestampMs, uses_max: Option<NonZeroU16>) -> Token {
+    /// Issues a token that lets machines join until `expires`. It is signed rather than stored, so
+    /// it can be issued before any node runs.
+    pub fn token/*>issue_token*/(&self, expires: TimestampMs, uses_max: Option<NonZeroU16>) -> Token {
         Token::sign(
             &self.token_key(),
             self.anchor.fingerprint(),
@@ -160,12 +175,16 @@ impl Authority {
         )
     }
 
+    /// Verifies a join token's signature and expiry. The caller checks for revocation and counts
+    /// the uses.
+    ///
     /// # Errors
-    /// Why the token lets nobody join.
-    pub fn check(&self, token: &Token, now: TimestampMs) -> Result<(), TokenRefusal> {
+    /// If the token is from another authority, altered or expired.
+    pub fn check/*>verify_token*/(&self, token: &Token, now: TimestampMs) -> Result<(), TokenRefusal> {
         token.check(&self.token_key(), self.anchor.fingerprint(), now)
     }
 
+    /// Derives the HMAC key for join tokens from the authority's private key.
     fn token_key(&self) -> hmac::Key {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.issuer.key().serialized_der());
         let derived = hmac::sign(&key, b"corelog join token");
@@ -174,12 +193,13 @@ impl Authority {
 }
 
 impl Order {
-    /// Whether a certificate that was issued earlier still says all this at `now`.
+    /// Returns whether an existing certificate has this holder, names all of these hosts, and is
+    /// valid at `now`.
     pub fn is_met_by(&self, identity: &Identity, now: TimestampMs) -> bool {
         let certificate = identity.certificate();
         let is_named = |name| match name {
             SanType::IpAddress(address) => certificate.addresses.contains(&address),
-            SanType::DnsName(name) => certificate.dns_names.iter().any(|one| one == name.as_str()),
+            SanType::DnsName(name) => certificate.dns_names.iter().any(|dns_name| dns_name == name.as_str()),
             _ => true,
         };
         let holder = identity.chain().first().map(|leaf| Holder::of(leaf));
@@ -188,13 +208,15 @@ impl Order {
             && certificate.check_valid(now).is_ok()
     }
 
-    /// Whether at most half of the lifetime is left. Far more than the lifetime is left after the setting was lowered.
-    pub fn is_due(&self, identity: &Identity, now: TimestampMs) -> bool {
-        let left = since_epoch(identity.certificate().not_after).saturating_sub(since_epoch(now));
-        left <= self.lifetime / 2 || left > self.lifetime * 2
+    /// Returns whether a certificate should be renewed: at most half of the lifetime remains, or
+    /// more than twice the lifetime because the setting was lowered.
+    pub fn is_due/*>is_renewal_due*/(&self, identity: &Identity, now: TimestampMs) -> bool {
+        let remaining = since_epoch(identity.certificate().not_after).saturating_sub(since_epoch(now));
+        remaining <= self.lifetime / 2 || remaining > self.lifetime * 2
     }
 
-    fn names(&self) -> impl Iterator<Item = SanType> {
+    /// Returns the hosts as subject alternative names, skipping invalid ones.
+    fn names/*>subject_alt_names*/(&self) -> impl Iterator<Item = SanType> {
         self.hosts.iter().filter_map(|host| {
             if let Ok(address) = host.parse::<IpAddr>() {
                 return Some(SanType::IpAddress(address));
@@ -206,12 +228,14 @@ impl Order {
     }
 }
 
-/// A trust store may hold several authorities, and some clients look them up by name only.
-fn new_name() -> String {
+/// Returns a unique common name for an authority. A trust store may hold several authorities, and
+/// some clients look them up only by name.
+fn new_name/*>random_authority_name*/() -> String {
     format!("corelog authority {:016x}", entropy())
 }
 
-fn params(common_name: String, now: TimestampMs, lifetime: Duration) -> CertificateParams {
+/// Returns certificate parameters with a subject and a backdated validity period.
+fn params/*>certificate_params*/(common_name: String, now: TimestampMs, lifetime: Duration) -> CertificateParams {
     let epoch = date_time_ymd(1970, 1, 1);
     let now = since_epoch(now);
     let mut params = CertificateParams::default();

@@ -1,4 +1,4 @@
-//! What `authority.key` holds, and the three steps that replace the authority.
+//! The contents of `authority.key`, and the three steps that replace the authority.
 //!
 //! | after | PEM sections, in this order | signs | trusted |
 //! |---|---|---|---|
@@ -7,8 +7,9 @@
 //! | [`KeyRing::reissue`] | new key, new certificate, old certificate | new | both |
 //! | [`KeyRing::drop_old`] | new key, new certificate | new | new |
 //!
-//! Nodes in neighbouring rows trust each other. A line `Replaced: FINGERPRINT` follows per earlier authority, because a
-//! node's settings may still hold a token of that one.
+//! Nodes in adjacent rows trust each other. The PEM sections are followed by one line
+//! `Replaced: FINGERPRINT` per former authority, because a node's settings may still contain a
+//! token of that authority.
 
 use std::sync::Arc;
 
@@ -18,22 +19,30 @@ use super::anchor::{Anchor, Fingerprint};
 use super::issuer::Authority;
 
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
+/// The prefix of a line in `authority.key` that has the fingerprint of a former authority.
 const REPLACED: &str = "Replaced: ";
+/// The most fingerprints of former authorities that are kept.
 const REPLACED_MAX: usize = 256;
 
+/// The contents of `authority.key`: the signing authority and, during a rotation, its successor or
+/// predecessor.
 #[derive(Clone)]
-pub struct KeyRing {
+pub struct KeyRing/*>AuthorityKeyRing*/ {
+    /// The authority that signs certificates and tokens.
     signer: Arc<Authority>,
-    other: Other,
-    /// Fingerprints, the latest first.
+    other/*>secondary*/: Other,
+    /// The fingerprints of former authorities, the most recent first.
     replaced: Vec<String>,
 }
 
-/// The authority that is trusted, and doesn't sign.
+/// The second authority during a rotation, which is trusted but doesn't sign.
 #[derive(Clone)]
-enum Other {
+enum Other/*>SecondaryAuthority*/ {
+    /// No rotation is in progress.
     None,
+    /// The successor, which doesn't sign yet.
     Next(Arc<Authority>),
+    /// The predecessor, whose private key has been discarded.
     Previous(Anchor),
 }
 
@@ -48,49 +57,52 @@ impl From<Authority> for KeyRing {
 }
 
 impl KeyRing {
-    /// Reads what [`KeyRing::pem`] has written.
+    /// Parses the output of [`KeyRing::pem`].
     ///
     /// # Errors
-    /// What is wrong, as the end of a sentence that starts with the file's name.
+    /// If a key or a certificate is missing or invalid. The message is meant to follow the file's
+    /// name.
     pub fn from_pem(pem: &[u8]) -> Result<Self, String> {
         let signer = Arc::new(Authority::from_pem(pem)?);
         let text = String::from_utf8_lossy(pem);
         let rest = text.split_once(CERTIFICATE_END).unwrap_or_default().1;
         let replaced = rest.lines().filter_map(|line| line.strip_prefix(REPLACED));
         let replaced: Vec<String> = replaced.map(str::to_owned).collect();
-        let other = match Anchor::from_pem(rest.as_bytes()) {
+        let secondary = match Anchor::from_pem(rest.as_bytes()) {
             Ok(anchor) if replaced.contains(&anchor.fingerprint().to_string()) => {
                 Other::Previous(anchor)
             }
             Ok(_) if text.matches("BEGIN PRIVATE KEY").count() > 1 => {
                 Other::Next(Arc::new(Authority::from_pem(rest.as_bytes())?))
             }
-            // A file that was made by hand may go on with the chain of its authority.
+            // In a file that was assembled by hand, the authority's own chain may follow.
             _ => Other::None,
         };
         Ok(Self {
             signer,
-            other,
+            other: secondary,
             replaced,
         })
     }
 
-    pub fn pem(&self) -> SecretString {
+    /// Encodes the key ring as the text of `authority.key`.
+    pub fn pem/*>to_pem*/(&self) -> SecretString {
         let mut text = self.signer.pem().expose_secret().to_owned();
         match &self.other {
             Other::None => {}
             Other::Next(next) => text += next.pem().expose_secret(),
             Other::Previous(anchor) => text += &anchor.pem(),
         }
-        text.extend(self.replaced.iter().map(|one| format!("{REPLACED}{one}\n")));
+        text.extend(self.replaced.iter().map(|fingerprint| format!("{REPLACED}{fingerprint}\n")));
         text.into()
     }
 
-    /// The authority that signs certificates and tokens.
+    /// Returns the authority that signs certificates and tokens.
     pub fn signer(&self) -> &Authority {
         &self.signer
     }
 
+    /// Returns the successor authority, if one was added and doesn't sign yet.
     pub fn next(&self) -> Option<&Authority> {
         match &self.other {
             Other::Next(next) => Some(next),
@@ -98,6 +110,7 @@ impl KeyRing {
         }
     }
 
+    /// Returns the certificate of the replaced authority, while it is still trusted.
     pub fn previous(&self) -> Option<&Anchor> {
         match &self.other {
             Other::Previous(anchor) => Some(anchor),
@@ -105,48 +118,52 @@ impl KeyRing {
         }
     }
 
-    /// All that are trusted, the older one first. So `authority.pem` stays the same while certificates are reissued.
+    /// Returns the certificates of all trusted authorities, the older one first. This order keeps
+    /// `authority.pem` unchanged while certificates are reissued.
     pub fn anchors(&self) -> Vec<Anchor> {
-        let all = [
+        let anchors = [
             self.previous(),
             Some(self.signer.anchor()),
             self.next().map(Authority::anchor),
         ];
-        all.into_iter().flatten().cloned().collect()
+        anchors.into_iter().flatten().cloned().collect()
     }
 
-    /// Whether this is the cluster's authority, was it, or is going to be.
-    pub fn knows(&self, authority: Fingerprint) -> bool {
+    /// Returns whether the fingerprint belongs to the cluster's current, next or a former
+    /// authority.
+    pub fn knows/*>recognizes*/(&self, authority: Fingerprint) -> bool {
         self.anchors()
             .iter()
-            .any(|one| one.fingerprint() == authority)
+            .any(|anchor| anchor.fingerprint() == authority)
             || self.replaced.contains(&authority.to_string())
     }
 
-    /// Trusts `next` too. One that was added before stays in its place.
+    /// Returns a key ring that also trusts `next`: the first step of a rotation. If a successor was
+    /// already added, that one is kept.
     ///
     /// # Errors
-    /// The last replacement is not finished.
-    pub fn add(&self, next: Authority) -> Result<Self, String> {
+    /// If the previous rotation is not finished.
+    pub fn add/*>add_successor*/(&self, next: Authority) -> Result<Self, String> {
         match self.other {
             Other::None => Ok(Self {
                 other: Other::Next(Arc::new(next)),
                 ..self.clone()
             }),
             Other::Next(_) => Ok(self.clone()),
-            Other::Previous(_) => Err("it still trusts the authority before".into()),
+            Other::Previous(_) => Err("it still trusts the previous authority".into()),
         }
     }
 
-    /// The authority with the fingerprint `new` signs, and the old key is gone.
+    /// Returns a key ring in which the authority with `new_fingerprint` signs: the second step of a
+    /// rotation. The old authority stays trusted, but its key is discarded.
     ///
     /// # Errors
-    /// That authority was not added.
-    pub fn reissue(&self, new: &str) -> Result<Self, String> {
+    /// If the new authority was not added.
+    pub fn reissue/*>promote_successor*/(&self, new_fingerprint: &str) -> Result<Self, String> {
         let signer = self.signer.anchor().fingerprint().to_string();
         match &self.other {
-            _ if signer == new => Ok(self.clone()),
-            Other::Next(next) if next.anchor().fingerprint().to_string() == new => {
+            _ if signer == new_fingerprint => Ok(self.clone()),
+            Other::Next(next) if next.anchor().fingerprint().to_string() == new_fingerprint => {
                 let replaced = [signer].into_iter().chain(self.replaced.iter().cloned());
                 Ok(Self {
                     signer: Arc::clone(next),
@@ -158,12 +175,13 @@ impl KeyRing {
         }
     }
 
-    /// Trusts only the authority with the fingerprint `new`.
+    /// Returns a key ring that trusts only the authority with `new_fingerprint`: the last step of a
+    /// rotation.
     ///
     /// # Errors
-    /// That authority doesn't sign, or is being replaced itself.
-    pub fn drop_old(&self, new: &str) -> Result<Self, String> {
-        if self.signer.anchor().fingerprint().to_string() == new && self.next().is_none() {
+    /// If that authority doesn't sign, or is itself being replaced.
+    pub fn drop_old/*>drop_previous*/(&self, new_fingerprint: &str) -> Result<Self, String> {
+        if self.signer.anchor().fingerprint().to_string() == new_fingerprint && self.next().is_none() {
             Ok(Self {
                 other: Other::None,
                 ..self.clone()

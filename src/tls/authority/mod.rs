@@ -1,8 +1,10 @@
-//! The cluster's certificate authority: who is a node, how machines join, and the files that hold all this.
+//! The cluster's certificate authority: node certificates, join tokens, and the files that store
+//! them.
 //!
-//! Every node has the authority's key. So any node lets machines join, and each renews its own certificate, also after
-//! all others are lost or after it was off for a year. The price is that whoever reads that key can act as any node.
-//! Nodes already trust each other with all records and with the metadata, so fewer holders would protect little.
+//! Every node has the authority's key. So any node can admit machines, and each node renews its own
+//! certificate, even if all others are lost or it was off for a year. The cost is that anybody who
+//! reads the key can act as any node. Nodes already trust each other with all records and the
+//! metadata, so fewer key holders would protect little.
 
 mod anchor;
 mod directory;

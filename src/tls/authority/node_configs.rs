@@ -1,7 +1,9 @@
-//! The configurations of rustls between nodes: TLS 1.3, and only certificates of nodes.
+//! The rustls configurations for connections between nodes: only TLS 1.3, and only node
+//! certificates.
 //!
-//! Host names aren't checked, because nodes move. The greeting compares the certificate with the node id instead. No
-//! session is resumed, so each connection shows a certificate that is valid then.
+//! Host names aren't checked, because nodes change their addresses. Instead, the greeting of the
+//! peer protocol compares the certificate with the node id. Sessions are never resumed, so each
+//! connection presents a currently valid certificate.
 
 use std::sync::Arc;
 
@@ -23,9 +25,11 @@ use super::holder::Holder;
 use super::trust_list::TrustList;
 use crate::{Identity, provider};
 
-/// For a port for peers. A machine that comes with a token has no certificate yet, so the handshake needs none. The
-/// caller must look at [`super::Holder::of`] before it answers anything else.
-pub fn server_config(trusted: &TrustList, identity: &Identity) -> ServerConfig {
+/// Builds the TLS configuration of the listener for other nodes.
+///
+/// The client certificate is optional, because a machine that joins with a token has none yet. The
+/// caller must check [`super::Holder::of`] before it serves any other request.
+pub fn server_config/*>peer_server_config*/(trusted: &TrustList, identity: &Identity) -> ServerConfig {
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
     let mut config = builder
         .expect("the provider has TLS 1.3")
@@ -36,22 +40,25 @@ pub fn server_config(trusted: &TrustList, identity: &Identity) -> ServerConfig {
     config
 }
 
-/// For a node that dials another one.
-pub fn peer_config(trusted: &TrustList, identity: &Identity) -> ClientConfig {
+/// Builds the TLS configuration with which a node connects to other nodes.
+pub fn peer_config/*>peer_client_config*/(trusted: &TrustList, identity: &Identity) -> ClientConfig {
     dialing(Callees::Peers(trusted.clone()), Some(identity))
 }
 
-/// To send a request to a node that has the key of one of these authorities. Nodes send its certificate behind their own.
-pub fn client_config(authorities: Vec<Fingerprint>, identity: Option<&Identity>) -> ClientConfig {
+/// Builds the TLS configuration for a request to a node that has the key of one of `authorities`.
+///
+/// Fingerprints are sufficient, because a node sends the authority's certificate after its own.
+pub fn client_config/*>key_holder_client_config*/(authorities: Vec<Fingerprint>, identity: Option<&Identity>) -> ClientConfig {
     dialing(Callees::KeyHolders(authorities), identity)
 }
 
-fn dialing(callees: Callees, identity: Option<&Identity>) -> ClientConfig {
+/// Builds a TLS 1.3 client configuration without session resumption and SNI.
+fn dialing/*>build_client_config*/(verifier: Callees, identity: Option<&Identity>) -> ClientConfig {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
     let builder = builder
         .expect("the provider has TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(callees));
+        .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match identity.map(Identity::certified_key) {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
@@ -61,20 +68,22 @@ fn dialing(callees: Callees, identity: Option<&Identity>) -> ClientConfig {
     config
 }
 
-/// Verifies who connects to this node.
+/// Verifies the node certificates of incoming connections.
 #[derive(Debug)]
-struct Callers(TrustList);
+struct Callers/*>InboundPeerVerifier*/(TrustList);
 
-/// Verifies the nodes that this one dials.
+/// Verifies the certificate of a node to which this process connects.
 #[derive(Debug)]
-enum Callees {
+enum Callees/*>OutboundPeerVerifier*/ {
+    /// Accepts every node certificate of a trusted authority.
     Peers(TrustList),
-    /// Requests carry tokens and keys, which no applicant may see.
+    /// Accepts node certificates of the authorities with these fingerprints, except those of
+    /// applicants. The requests carry tokens and keys, which an applicant must not see.
     KeyHolders(Vec<Fingerprint>),
 }
 
-/// The methods that both kinds of verifier have.
-macro_rules! signatures {
+/// Implements the handshake signature methods that client and server verifiers share.
+macro_rules! signature_methods {
     () => {
         fn verify_tls12_signature(
             &self,
@@ -121,14 +130,14 @@ impl ClientCertVerifier for Callers {
         Ok(ClientCertVerified::assertion())
     }
 
-    signatures!();
+    signature_methods!();
 }
 
 impl ServerCertVerifier for Callees {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
@@ -137,19 +146,19 @@ impl ServerCertVerifier for Callees {
             Self::Peers(trusted) => {
                 trusted.node(leaf, now)?;
             }
-            Self::KeyHolders(named) => {
-                let authority = others
+            Self::KeyHolders(fingerprints) => {
+                let authority = intermediates
                     .iter()
-                    .find(|der| named.contains(&Fingerprint::of(der)));
+                    .find(|der| fingerprints.contains(&Fingerprint::of(der)));
                 let anchor = authority.and_then(|der| Anchor::from_der(der.clone().into_owned()));
                 let anchor = anchor.ok_or(CertificateError::UnknownIssuer)?;
                 if anchor.node(leaf, now)? == Holder::Applicant {
-                    return Err(Error::General("it waits for its admission".into()));
+                    return Err(Error::General("the node is not admitted to the cluster yet".into()));
                 }
             }
         }
         Ok(ServerCertVerified::assertion())
     }
 
-    signatures!();
+    signature_methods!();
 }

@@ -1,14 +1,16 @@
-//! The line that lets machines join.
+//! Join tokens, with which machines are admitted to a cluster.
 //!
-//! It is `corelog1.` and these bytes in base64 for URLs:
+//! A token's text is `corelog1.` followed by these bytes in base64url:
 //!
 //! | bytes | field |
 //! |---|---|
 //! | 32 | the fingerprint of the authority's certificate |
 //! | 8 | when it expires, in milliseconds since 1970, little-endian |
-//! | 0 or 2 | how many machines may use it, little-endian; none for any number. Versions that can't count refuse it |
-//! | 32 | HMAC-SHA256 of the bytes before, with a key that is derived from the authority's |
-//! | 3 | the low bytes of the CRC32C of all before, so that a slip in copying is found at once |
+//! | 0 or 2 | how many machines may use it, little-endian; absent if unlimited |
+//! | 32 | HMAC-SHA256 of the preceding bytes, with a key derived from the authority's |
+//! | 3 | the low bytes of the CRC32C of the preceding bytes, to detect a copying mistake |
+//!
+//! Versions that don't count uses refuse a token with a limit.
 
 use std::fmt;
 use std::num::NonZeroU16;
@@ -23,48 +25,60 @@ use secrecy::{ExposeSecret, SecretSlice, SecretString};
 use super::anchor::Fingerprint;
 use crate::date;
 
+/// The text with which every join token starts.
 const PREFIX: &str = "corelog1.";
-const PROOF_BYTES: usize = 32;
-const SUM_BYTES: usize = 3;
+/// The length of a token's HMAC-SHA256.
+const PROOF_BYTES/*>SIGNATURE_BYTES*/: usize = 32;
+/// The length of the truncated CRC32C at the end of a token.
+const SUM_BYTES/*>CHECKSUM_BYTES*/: usize = 3;
+/// The number of digest bytes in a token's public id.
 const ID_BYTES: usize = 6;
 
-/// It never prints, but by [`Token::text`].
+/// A signed token that lets machines join a cluster. Only [`Token::text`] reveals its secret.
 #[derive(Clone, Debug)]
-pub struct Token {
+pub struct Token/*>JoinToken*/ {
+    /// The fingerprint of the authority that issued the token.
     authority: Fingerprint,
     expires: TimestampMs,
+    /// How many machines may use the token, or `None` for no limit.
     uses_max: Option<NonZeroU16>,
-    proof: SecretSlice<u8>,
+    /// The HMAC of the other fields, which is the token's secret.
+    proof/*>signature*/: SecretSlice<u8>,
 }
 
-/// Why a token lets nobody join. It prints as a sentence with the remedy.
+/// The reason why a join token is refused. It is displayed as a sentence with the remedy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TokenRefusal {
+pub enum TokenRefusal/*>JoinTokenError*/ {
+    /// The token is malformed, or its checksum or signature is wrong.
     Altered,
-    /// Another authority has made it.
-    Foreign,
+    /// Another authority issued the token.
+    Foreign/*>WrongAuthority*/,
+    /// The token expired at this time.
     Expired(TimestampMs),
     Revoked,
+    /// The permitted number of machines has used the token.
     UsedUp,
 }
 
 impl Token {
+    /// Creates a join token, signed with `key`.
     pub(super) fn sign(
         key: &hmac::Key,
         authority: Fingerprint,
         expires: TimestampMs,
         uses_max: Option<NonZeroU16>,
     ) -> Self {
-        let proof = hmac::sign(key, &signed(authority, expires, uses_max));
+        let signature = hmac::sign(key, &signed(authority, expires, uses_max));
         Self {
             authority,
             expires,
             uses_max,
-            proof: proof.as_ref().to_vec().into(),
+            proof: signature.as_ref().to_vec().into(),
         }
     }
 
-    pub(super) fn check(
+    /// Checks that the token names `authority`, is signed with `key`, and has not expired.
+    pub(super) fn check/*>verify*/(
         &self,
         key: &hmac::Key,
         authority: Fingerprint,
@@ -83,7 +97,8 @@ impl Token {
         }
     }
 
-    /// By this, a machine verifies the cluster before it sends the token.
+    /// Returns the fingerprint of the issuing authority. A joining machine verifies the cluster
+    /// against it before it sends the token.
     pub fn authority(&self) -> Fingerprint {
         self.authority
     }
@@ -92,45 +107,49 @@ impl Token {
         self.expires
     }
 
-    /// None for any number of machines.
+    /// Returns how many machines may use the token, or `None` for no limit.
     pub fn uses_max(&self) -> Option<NonZeroU16> {
         self.uses_max
     }
 
-    /// Its name in lists and logs. It is no secret.
+    /// Returns a short hex id that names the token in lists and logs. The id is not secret.
     pub fn id(&self) -> String {
-        let sum = Fingerprint::of(self.proof.expose_secret()).0;
-        sum.map(|byte| format!("{byte:02x}"))[..ID_BYTES].concat()
+        let digest = Fingerprint::of(self.proof.expose_secret()).0;
+        digest.map(|byte| format!("{byte:02x}"))[..ID_BYTES].concat()
     }
 
-    pub fn text(&self) -> SecretString {
+    /// Encodes the token, including its secret, as the text that an operator copies.
+    pub fn text/*>encode*/(&self) -> SecretString {
         let mut bytes = signed(self.authority, self.expires, self.uses_max);
         bytes.extend(self.proof.expose_secret());
         bytes.extend(&crc32c(&bytes).to_le_bytes()[..SUM_BYTES]);
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)).into()
     }
 
+    /// Parses a token's text. Returns `None` if it is malformed or its checksum is wrong. The
+    /// signature is not verified.
     fn decode(text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
-        let (body, sum) = bytes.split_last_chunk::<SUM_BYTES>()?;
+        let (body, checksum) = bytes.split_last_chunk::<SUM_BYTES>()?;
         let (authority, rest) = body.split_first_chunk()?;
         let (expires, rest) = rest.split_first_chunk()?;
-        let (uses, proof) = rest.split_last_chunk::<PROOF_BYTES>()?;
+        let (uses, signature) = rest.split_last_chunk::<PROOF_BYTES>()?;
         let uses_max = match uses {
             [] => None,
             bytes => Some(NonZeroU16::new(u16::from_le_bytes(bytes.try_into().ok()?))?),
         };
-        let is_intact = crc32c(body).to_le_bytes().starts_with(sum);
+        let is_intact = crc32c(body).to_le_bytes().starts_with(checksum);
         is_intact.then(|| Self {
             authority: Fingerprint(*authority),
             expires: TimestampMs(i64::from_le_bytes(*expires)),
             uses_max,
-            proof: proof.to_vec().into(),
+            proof: signature.to_vec().into(),
         })
     }
 }
 
-fn signed(authority: Fingerprint, expires: TimestampMs, uses_max: Option<NonZeroU16>) -> Vec<u8> {
+/// Encodes the fields of a join token that its HMAC covers.
+fn signed/*>signed_payload*/(authority: Fingerprint, expires: TimestampMs, uses_max: Option<NonZeroU16>) -> Vec<u8> {
     let mut bytes = [&authority.0[..], &expires.0.to_le_bytes()].concat();
     bytes.extend(uses_max.iter().flat_map(|uses| uses.get().to_le_bytes()));
     bytes
@@ -140,9 +159,10 @@ impl FromStr for Token {
     type Err = TokenRefusal;
 
     fn from_str(text: &str) -> Result<Self, TokenRefusal> {
-        // Mail and chat add line ends, quotes and the like. The checksum tells whether the rest is whole.
-        let is_foreign = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
-        Self::decode(&text.replace(is_foreign, "")).ok_or(TokenRefusal::Altered)
+        // Mail and chat programs add line breaks, quotes and the like. The checksum shows whether
+        // the rest is intact.
+        let is_stray = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
+        Self::decode(&text.replace(is_stray, "")).ok_or(TokenRefusal::Altered)
     }
 }
 
@@ -153,7 +173,7 @@ impl fmt::Display for TokenRefusal {
             Self::Foreign => f.write_str(
                 "the token is for another cluster's authority, or for one that was replaced",
             )?,
-            Self::Expired(at) => write!(f, "the token expired at {}", date(*at))?,
+            Self::Expired(expires) => write!(f, "the token expired at {}", date(*expires))?,
             Self::Revoked => f.write_str("the token was revoked")?,
             Self::UsedUp => f.write_str("the token is used up")?,
         }

@@ -1,4 +1,4 @@
-//! The authorities whose nodes a node trusts: one, or two while the authority is replaced.
+//! The authorities whose node certificates a node accepts.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -9,34 +9,38 @@ use super::anchor::{Anchor, since_epoch};
 use super::holder::Holder;
 use crate::now;
 
-/// All threads of a node share it. Clones are the same.
+/// The cluster authorities that a node currently trusts: one, or two during a rotation. Clones
+/// share the list across threads.
 #[derive(Clone, Debug)]
 pub struct TrustList(Arc<RwLock<Vec<Anchor>>>);
 
 impl TrustList {
-    pub fn of(anchor: &Anchor) -> Self {
+    /// Creates a list that trusts only `anchor`.
+    pub fn of/*>new*/(anchor: &Anchor) -> Self {
         Self(Arc::new(RwLock::new(vec![anchor.clone()])))
     }
 
-    /// It counts from the next handshake on.
+    /// Replaces the trusted authorities, starting with the next handshake.
     pub fn replace(&self, anchors: Vec<Anchor>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = anchors;
     }
 
-    /// As [`Anchor::holder`], by any of the authorities.
-    pub fn holder(&self, chain: &[CertificateDer<'_>]) -> Holder {
+    /// Verifies the first certificate of `chain` against the trusted authorities, and returns its
+    /// holder. See [`Anchor::holder`].
+    pub fn holder/*>verified_holder*/(&self, chain: &[CertificateDer<'_>]) -> Holder {
         let now = UnixTime::since_unix_epoch(since_epoch(now()));
-        let node = chain.first().and_then(|leaf| self.node(leaf, now).ok());
-        node.unwrap_or(Holder::Other)
+        let holder = chain.first().and_then(|leaf| self.node(leaf, now).ok());
+        holder.unwrap_or(Holder::Other)
     }
 
-    /// The verdict of the authority that has issued the certificate.
-    pub(super) fn node(&self, leaf: &CertificateDer<'_>, now: UnixTime) -> Result<Holder, Error> {
-        let unknown = Err(CertificateError::UnknownIssuer.into());
+    /// Verifies a node certificate against the authority that issued it, and returns its holder.
+    /// Fails with `UnknownIssuer` if that authority is not in the list.
+    pub(super) fn node/*>verify_node_certificate*/(&self, leaf: &CertificateDer<'_>, now: UnixTime) -> Result<Holder, Error> {
+        let unknown_issuer = Err(CertificateError::UnknownIssuer.into());
         let anchors = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let mut verdicts = anchors.iter().map(|anchor| anchor.node(leaf, now));
-        verdicts
-            .find(|verdict| *verdict != unknown)
-            .unwrap_or(unknown)
+        let mut results = anchors.iter().map(|anchor| anchor.node(leaf, now));
+        results
+            .find(|result| *result != unknown_issuer)
+            .unwrap_or(unknown_issuer)
     }
 }

@@ -1,25 +1,27 @@
-//! What a reader of any format is asked for, and what it gives.
+//! The input and the output that the parsers of all store formats share.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use secrecy::SecretString;
 
 use crate::error::{Error, ErrorKind};
 
-/// In the order of the store.
+/// The private keys and certificates of a key store or trust store, in their stored order.
 #[derive(Default)]
-pub(crate) struct Contents {
+pub(crate) struct Contents/*>StoreContents*/ {
     pub(crate) keys: Vec<PrivateKeyDer<'static>>,
     pub(crate) certificates: Vec<CertificateDer<'static>>,
 }
 
+/// Selects what to read from a store, and carries the passwords for it.
 #[derive(Clone, Copy)]
-pub(crate) enum Request<'a> {
-    /// Keys and certificates. Where only one password is given, it serves for both.
+pub(crate) enum Request/*>StoreRequest*/<'a> {
+    /// Read private keys and certificates. If only one password is given, it is used for both the
+    /// store and the keys.
     Keys {
         store_password: Option<&'a SecretString>,
         key_password: Option<&'a SecretString>,
     },
-    /// Keys stay encrypted.
+    /// Read only certificates, as for a trust store. Private keys are skipped.
     Certificates { password: Option<&'a SecretString> },
 }
 
@@ -35,6 +37,7 @@ impl<'a> Request<'a> {
         matches!(self, Self::Keys { .. })
     }
 
+    /// Returns the password of the store, falling back to the key password.
     pub(super) fn store_password(self) -> Option<&'a SecretString> {
         match self {
             Self::Keys {
@@ -45,6 +48,7 @@ impl<'a> Request<'a> {
         }
     }
 
+    /// Returns the password of the private keys, falling back to the store password.
     pub(super) fn key_password(self) -> Option<&'a SecretString> {
         match self {
             Self::Keys {
@@ -55,24 +59,26 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// A checksum that depends on the password can't tell a wrong password from a changed file.
-    pub(super) fn store_is_locked(self) -> Error {
+    /// Returns the error for a missing or wrong store password. It also mentions corruption,
+    /// because the store's checksum can't distinguish a wrong password from a changed file.
+    pub(super) fn store_is_locked/*>store_password_error*/(self) -> Error {
         let setting = match self {
             Self::Keys { .. } => "ssl.keystore.password",
             Self::Certificates { .. } => "ssl.truststore.password",
         };
-        let text = match self.store_password() {
+        let message = match self.store_password() {
             Some(_) => format!("the password is wrong, or the file is corrupt: check {setting}"),
             None => format!("the store has a password: set {setting}"),
         };
-        Error::new(ErrorKind::Password, text)
+        Error::new(ErrorKind::Password, message)
     }
 
-    pub(super) fn key_is_locked(self) -> Error {
-        let text = match self.key_password() {
+    /// Returns the error for a missing or wrong key password.
+    pub(super) fn key_is_locked/*>key_password_error*/(self) -> Error {
+        let message = match self.key_password() {
             Some(_) => "the password of the key is wrong: check ssl.key.password",
             None => "the key is encrypted: set ssl.key.password",
         };
-        Error::new(ErrorKind::Password, text)
+        Error::new(ErrorKind::Password, message)
     }
 }

@@ -1,4 +1,5 @@
-//! JKS, Java's older format: entries, then a SHA-1 of the password and the entries.
+//! Parses JKS, Java's older key store format: the entries, followed by a SHA-1 of the password and
+//! the entries.
 
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 use jks::Entry;
@@ -9,20 +10,22 @@ use secrecy::ExposeSecret;
 use super::contents::{Contents, Request};
 use crate::error::Error;
 
+/// The advice for a Java key store that can't be read.
 pub(super) const CONVERT: &str = "convert it with `keytool -importkeystore -srckeystore OLD -destkeystore NEW.p12 -deststoretype pkcs12`";
 
-pub(super) fn read(bytes: &[u8], request: Request<'_>) -> Result<Contents, Error> {
+/// Parses a JKS file. Verifies its digest if a password is given.
+pub(super) fn read/*>parse_store*/(bytes: &[u8], request: Request<'_>) -> Result<Contents, Error> {
     let corrupt = || Error::format("the JKS file is cut short or corrupt");
     let (body, digest) = bytes
         .split_last_chunk::<SHA1_OUTPUT_LEN>()
         .ok_or_else(corrupt)?;
     // The library trusts the lengths in a file, so the digest is checked first. As in Java, certificates are also read
     // without a password.
-    let is_open = match request.store_password() {
+    let may_read = match request.store_password() {
         Some(password) => digest_of(body, password.expose_secret()) == digest,
         None => !request.wants_keys(),
     };
-    if !is_open {
+    if !may_read {
         return Err(request.store_is_locked());
     }
     let mut contents = Contents::default();
@@ -36,13 +39,14 @@ pub(super) fn read(bytes: &[u8], request: Request<'_>) -> Result<Contents, Error
             // Java trusts the first certificate of a key, and not its authorities.
             Entry::PrivateKey(entry) => entry.certificate_chain.into_iter().take(1).collect(),
         };
-        let certificates = certificates.into_iter().map(|one| one.content.into());
+        let certificates = certificates.into_iter().map(|certificate| certificate.content.into());
         contents.certificates.extend(certificates);
     }
     Ok(contents)
 }
 
-fn entries(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
+/// Decodes the entries of a JKS file. `body` is the file without its final digest.
+fn entries/*>decode_entries*/(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
     let mut decoder = Decoder::new(&mut body);
     let _magic = decoder.read_u32()?;
     let version = decoder.read_u32()?;
@@ -54,18 +58,20 @@ fn entries(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
     Ok(entries)
 }
 
-fn decrypt(encrypted: &[u8], request: Request<'_>) -> Result<PrivateKeyDer<'static>, Error> {
-    let password = request.key_password().map_or("", |p| p.expose_secret());
+/// Decrypts the private key of a JKS entry with the request's key password.
+fn decrypt/*>decrypt_key*/(encrypted: &[u8], request: Request<'_>) -> Result<PrivateKeyDer<'static>, Error> {
+    let password = request.key_password().map_or("", |secret| secret.expose_secret());
     match jks::keyprotector::decrypt(encrypted, &utf16(password), <[u8]>::to_vec) {
         Ok(key) => Ok(PrivateKeyDer::Pkcs8(key.into())),
         Err(jks::KeyStoreError::InvalidDigest) => Err(request.key_is_locked()),
-        Err(why) => Err(Error::format(format!(
-            "its key can't be read ({why}): {CONVERT}"
+        Err(error) => Err(Error::format(format!(
+            "its key can't be read ({error}): {CONVERT}"
         ))),
     }
 }
 
-fn digest_of(body: &[u8], password: &str) -> Vec<u8> {
+/// Computes the SHA-1 of the password and `body` with which a JKS file ends.
+fn digest_of/*>integrity_digest*/(body: &[u8], password: &str) -> Vec<u8> {
     let mut digest = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     digest.update(&utf16(password));
     // The format prescribes these words.
@@ -74,6 +80,6 @@ fn digest_of(body: &[u8], password: &str) -> Vec<u8> {
     digest.finish().as_ref().to_vec()
 }
 
-fn utf16(password: &str) -> Vec<u8> {
+fn utf16/*>encode_utf16_be*/(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }

@@ -1,5 +1,5 @@
-//! The formats of key stores and trust stores. The content tells the format, because Java writes PKCS12 into files
-//! that are called `.jks`.
+//! Parsers of key stores and trust stores. The format is detected from the content, because Java
+//! writes PKCS12 into files that are named `.jks`.
 
 mod contents;
 mod detection;

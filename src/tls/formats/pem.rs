@@ -1,5 +1,5 @@
-//! PEM, also on one line: a value in a properties file has spaces in the place of line ends. The reader of rustls
-//! takes neither that nor encrypted keys.
+//! Parses PEM, including encrypted keys and PEM on a single line, as in a properties file where
+//! spaces replace the line breaks. The parser of rustls supports neither.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,15 +10,18 @@ use secrecy::ExposeSecret;
 use super::contents::{Contents, Request};
 use crate::error::Error;
 
+/// The text with which every PEM section starts.
 pub(super) const BEGIN: &str = "-----BEGIN ";
 
-pub(super) fn read(text: &str, request: Request<'_>) -> Result<Contents, Error> {
+/// Parses the certificates and, if requested, the private keys in PEM text. Other sections are
+/// skipped.
+pub(super) fn read/*>parse_store*/(text: &str, request: Request<'_>) -> Result<Contents, Error> {
     let mut contents = Contents::default();
     for section in text.split(BEGIN).skip(1) {
-        let cut_short = || Error::format("it is cut short: a BEGIN line has no END line");
-        let (label, rest) = section.split_once("-----").ok_or_else(cut_short)?;
-        let end = format!("-----END {label}-----");
-        let (body, _) = rest.split_once(&end).ok_or_else(cut_short)?;
+        let truncated = || Error::format("it is cut short: a BEGIN line has no END line");
+        let (label, rest) = section.split_once("-----").ok_or_else(truncated)?;
+        let end_line = format!("-----END {label}-----");
+        let (body, _) = rest.split_once(&end_line).ok_or_else(truncated)?;
         let key = match label {
             "CERTIFICATE" => {
                 contents.certificates.push(decode(body)?.into());
@@ -26,6 +29,7 @@ pub(super) fn read(text: &str, request: Request<'_>) -> Result<Contents, Error> 
             }
             _ if !request.wants_keys() => continue,
             "PRIVATE KEY" => PrivateKeyDer::Pkcs8(decode(body)?.into()),
+            // `Proc-Type` marks OpenSSL's traditional encryption, which predates PKCS8.
             "RSA PRIVATE KEY" | "EC PRIVATE KEY" if body.contains("Proc-Type:") => {
                 return Err(old_cipher());
             }
@@ -39,16 +43,18 @@ pub(super) fn read(text: &str, request: Request<'_>) -> Result<Contents, Error> 
     Ok(contents)
 }
 
-/// An environment variable often has `\n` as two characters.
-fn decode(body: &str) -> Result<Vec<u8>, Error> {
-    let mut letters = body.replace("\\n", "").replace("\\r", "");
-    letters.retain(|letter| !letter.is_whitespace());
+/// Decodes the base64 of a PEM section. Ignores whitespace, and also line breaks that are written
+/// as the two characters `\n`, which is common in environment variables.
+fn decode/*>decode_body*/(body: &str) -> Result<Vec<u8>, Error> {
+    let mut encoded = body.replace("\\n", "").replace("\\r", "");
+    encoded.retain(|character| !character.is_whitespace());
     // The library's error would show a part of a key.
     let corrupt = |_| Error::format("the text between BEGIN and END is not base64");
-    STANDARD.decode(letters).map_err(corrupt)
+    STANDARD.decode(encoded).map_err(corrupt)
 }
 
-fn decrypt(der: &[u8], request: Request<'_>) -> Result<PrivateKeyDer<'static>, Error> {
+/// Decrypts a PKCS8 private key with the request's key password. Only PBES2 is supported.
+fn decrypt/*>decrypt_key*/(der: &[u8], request: Request<'_>) -> Result<PrivateKeyDer<'static>, Error> {
     let encrypted = EncryptedPrivateKeyInfoRef::try_from(der).map_err(|_| old_cipher())?;
     if encrypted.encryption_algorithm.pbes2().is_none() {
         return Err(old_cipher());
@@ -59,9 +65,10 @@ fn decrypt(der: &[u8], request: Request<'_>) -> Result<PrivateKeyDer<'static>, E
     Ok(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into()))
 }
 
-fn old_cipher() -> Error {
+/// Returns the error for a key with an unsupported encryption, with the command that converts it.
+fn old_cipher/*>legacy_cipher_error*/() -> Error {
     Error::format(
-        "the key is encrypted in an old way that is not supported: convert it with \
+        "the key is encrypted with a legacy scheme that is not supported: convert it with \
          `openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD.key -out NEW.key`",
     )
 }
