@@ -1,55 +1,62 @@
-//! Resampling: how far a figure would move if the same were measured again.
+//! Confidence intervals by bootstrap resampling: how far a metric would move if the measurement
+//! were repeated.
 
 use corelog_base::Random;
 
 use crate::histogram::Sparse;
 
-/// Seeded, so that the same folders give the same verdict.
+/// The seed for resampling. It is fixed, so that the same runs always give the same verdict.
 const SEED: u64 = 0x5eed;
 
-/// A figure with the interval that holds it in 95 of 100 repetitions.
+/// A measured value with its 95 % confidence interval.
 #[derive(Clone, Copy, PartialEq, Debug, serde::Serialize)]
 pub struct Estimate {
     pub value: f64,
+    /// The lower end of the confidence interval.
     pub low: f64,
+    /// The upper end of the confidence interval.
     pub high: f64,
 }
 
 impl Estimate {
-    /// `value` is of all data, `resampled` of its resamples.
-    fn of(value: f64, mut resampled: Vec<f64>) -> Self {
+    /// Takes the middle 95 % of `resampled` as the confidence interval of `value`, which was
+    /// computed from the original data.
+    fn of/*>from_resamples*/(value: f64, mut resampled: Vec<f64>) -> Self {
         resampled.sort_by(f64::total_cmp);
-        let at = |part: f64| {
-            let index = (resampled.len().saturating_sub(1)) as f64 * part;
+        let value_at = |quantile: f64| {
+            let index = (resampled.len().saturating_sub(1)) as f64 * quantile;
             resampled.get(index.round() as usize).copied()
         };
         Self {
             value,
-            low: at(0.025).unwrap_or(value),
-            high: at(0.975).unwrap_or(value),
+            low: value_at(0.025).unwrap_or(value),
+            high: value_at(0.975).unwrap_or(value),
         }
     }
 }
 
-/// One side, the other, and the second divided by the first.
+/// One metric, estimated for sides A and B of a comparison.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) struct Compared {
+pub(crate) struct Compared/*>EstimatePair*/ {
     pub a: Estimate,
     pub b: Estimate,
+    /// B divided by A.
     pub ratio: Estimate,
 }
 
-/// Draws `count` of `count`, with putting back.
-fn draw(random: &mut Random, count: usize, mut visit: impl FnMut(usize)) {
+/// Calls `visit` with `count` random indexes below `count`. An index may repeat.
+fn draw/*>draw_with_replacement*/(random: &mut Random, count: usize, mut visit: impl FnMut(usize)) {
     for _ in 0..count {
-        // An index of a vector: it fits.
+        // The result is below `count`, so it fits a `usize`.
         visit(random.below(count as u64) as usize);
     }
 }
 
-fn compared(
+/// Estimates A, B and their ratio from `rounds` calls of `resample`. `observed` holds the values of
+/// A and B in the original data.
+fn compared/*>estimate_pair*/(
     rounds: usize,
-    whole: (f64, f64),
+    observed: (f64, f64),
     mut resample: impl FnMut(&mut Random) -> (f64, f64),
 ) -> Compared {
     let mut random = Random::new(SEED);
@@ -57,115 +64,124 @@ fn compared(
     let mut b = Vec::new();
     let mut ratio = Vec::new();
     for _ in 0..rounds {
-        let drawn = resample(&mut random);
-        a.push(drawn.0);
-        b.push(drawn.1);
-        ratio.push(drawn.1 / drawn.0);
+        let (resampled_a, resampled_b) = resample(&mut random);
+        a.push(resampled_a);
+        b.push(resampled_b);
+        ratio.push(resampled_b / resampled_a);
     }
     Compared {
-        a: Estimate::of(whole.0, a),
-        b: Estimate::of(whole.1, b),
-        ratio: Estimate::of(whole.1 / whole.0, ratio),
+        a: Estimate::of(observed.0, a),
+        b: Estimate::of(observed.1, b),
+        ratio: Estimate::of(observed.1 / observed.0, ratio),
     }
 }
 
-/// Compares the means of a figure that each run has. No side is empty.
-pub(crate) fn runs(a: &[f64], b: &[f64]) -> Compared {
+/// Compares the means of a metric that has one value per run. Neither side may be empty.
+pub(crate) fn runs/*>compare_means*/(a: &[f64], b: &[f64]) -> Compared {
     const ROUNDS: usize = 10_000;
-    let mean = |all: &[f64]| all.iter().sum::<f64>() / all.len() as f64;
-    let again = |random: &mut Random, all: &[f64]| {
+    let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
+    let resampled_mean = |random: &mut Random, values: &[f64]| {
         let mut sum = 0.0;
-        draw(random, all.len(), |at| sum += all[at]);
-        sum / all.len() as f64
+        draw(random, values.len(), |index| sum += values[index]);
+        sum / values.len() as f64
     };
     compared(ROUNDS, (mean(a), mean(b)), |random| {
-        (again(random, a), again(random, b))
+        (resampled_mean(random, a), resampled_mean(random, b))
     })
 }
 
-/// Counts of intervals over the values that any of them has.
+/// The latency histograms of many intervals of about a second, over one shared list of values, so
+/// that they can be summed quickly.
 #[derive(Debug)]
-pub(crate) struct Dense {
+pub(crate) struct Dense/*>IntervalHistograms*/ {
+    /// Every latency that occurs in any interval, in nanoseconds, ascending.
     values: Vec<u64>,
+    /// The sample counts of each interval, in the order of `values`.
     intervals: Vec<Vec<u64>>,
 }
 
 impl Dense {
-    pub(crate) fn new(all: &[Sparse]) -> Self {
-        let pairs = all.iter().flat_map(|sparse| sparse.0.iter());
+    pub(crate) fn new(histograms: &[Sparse]) -> Self {
+        let pairs = histograms.iter().flat_map(|sparse| sparse.0.iter());
         let mut values: Vec<u64> = pairs.map(|(value, _)| *value).collect();
         values.sort_unstable();
         values.dedup();
-        let dense = |sparse: &Sparse| {
+        let dense_counts = |sparse: &Sparse| {
             let mut counts = vec![0; values.len()];
             for (value, count) in &sparse.0 {
-                if let Ok(at) = values.binary_search(value) {
-                    counts[at] += count;
+                if let Ok(index) = values.binary_search(value) {
+                    counts[index] += count;
                 }
             }
             counts
         };
-        let intervals = all.iter().map(dense).collect();
+        let intervals = histograms.iter().map(dense_counts).collect();
         Self { values, intervals }
     }
 
-    pub(crate) fn samples(&self) -> u64 {
+    pub(crate) fn samples/*>sample_count*/(&self) -> u64 {
         self.intervals.iter().flatten().sum()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(crate) fn len/*>interval_count*/(&self) -> usize {
         self.intervals.len()
     }
 
-    fn whole(&self) -> Vec<u64> {
+    /// Returns the number of samples per value, summed over all intervals.
+    fn whole/*>total_counts*/(&self) -> Vec<u64> {
         self.sum(|visit| (0..self.intervals.len()).for_each(visit))
     }
 
-    fn again(&self, random: &mut Random) -> Vec<u64> {
+    /// Returns the number of samples per value, summed over intervals drawn with replacement.
+    fn again/*>resampled_counts*/(&self, random: &mut Random) -> Vec<u64> {
         self.sum(|visit| draw(random, self.intervals.len(), visit))
     }
 
-    fn sum(&self, choose: impl FnOnce(&mut dyn FnMut(usize))) -> Vec<u64> {
+    /// Sums the counts of the intervals whose indexes `choose` passes to its callback.
+    fn sum/*>sum_counts*/(&self, choose: impl FnOnce(&mut dyn FnMut(usize))) -> Vec<u64> {
         let mut sum = vec![0; self.values.len()];
-        choose(&mut |at| {
-            for (to, count) in sum.iter_mut().zip(&self.intervals[at]) {
-                *to += count;
+        choose(&mut |index| {
+            for (total, count) in sum.iter_mut().zip(&self.intervals[index]) {
+                *total += count;
             }
         });
         sum
     }
 
-    fn percentile(&self, counts: &[u64], part: f64) -> f64 {
-        let all: u64 = counts.iter().sum();
-        let wanted = ((all as f64 * part).ceil() as u64).max(1);
-        let mut below = 0;
-        let found = self.values.iter().zip(counts).find(|(_, count)| {
-            below += **count;
-            below >= wanted
+    /// Returns the latency in nanoseconds at `quantile` (0 to 1), given the number of samples per
+    /// value. Returns 0 if there are no samples.
+    fn percentile(&self, counts: &[u64], quantile: f64) -> f64 {
+        let sample_count: u64 = counts.iter().sum();
+        let rank = ((sample_count as f64 * quantile).ceil() as u64).max(1);
+        let mut cumulative = 0;
+        let bucket = self.values.iter().zip(counts).find(|(_, count)| {
+            cumulative += **count;
+            cumulative >= rank
         });
-        found.map_or(0.0, |(value, _)| *value as f64)
+        bucket.map_or(0.0, |(value, _)| *value as f64)
     }
 }
 
-/// Compares percentiles of all samples, by drawing whole intervals. Within an interval samples
-/// hang together, so single ones must not be drawn.
-pub(crate) fn intervals(a: &Dense, b: &Dense, parts: &[f64]) -> Vec<Compared> {
+/// Compares the latencies of A and B at each of `quantiles`, by resampling whole intervals.
+///
+/// The samples within an interval are correlated, so they must not be drawn one by one.
+pub(crate) fn intervals/*>compare_percentiles*/(a: &Dense, b: &Dense, quantiles: &[f64]) -> Vec<Compared> {
     const ROUNDS: usize = 1_000;
     let mut random = Random::new(SEED);
-    let drawn: Vec<_> = (0..ROUNDS)
+    let resamples: Vec<_> = (0..ROUNDS)
         .map(|_| (a.again(&mut random), b.again(&mut random)))
         .collect();
-    let whole_a = a.whole();
-    let whole_b = b.whole();
-    let each = parts.iter().map(|part| {
-        let whole = (a.percentile(&whole_a, *part), b.percentile(&whole_b, *part));
-        let mut next = drawn.iter();
-        compared(ROUNDS, whole, |_| match next.next() {
-            Some((of_a, of_b)) => (a.percentile(of_a, *part), b.percentile(of_b, *part)),
-            None => whole,
+    let totals_a = a.whole();
+    let totals_b = b.whole();
+    let estimates = quantiles.iter().map(|quantile| {
+        let observed = (a.percentile(&totals_a, *quantile), b.percentile(&totals_b, *quantile));
+        let mut remaining = resamples.iter();
+        compared(ROUNDS, observed, |_| match remaining.next() {
+            Some((counts_a, counts_b)) => (a.percentile(counts_a, *quantile), b.percentile(counts_b, *quantile)),
+            None => observed,
         })
     });
-    each.collect()
+    estimates.collect()
 }
 
 #[cfg(test)]
@@ -173,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_that_differ_are_told_apart_and_others_not() {
+    fn runs_that_differ_are_told_apart_and_others_not/*>only_runs_that_differ_are_distinguished*/() {
         let a = [100.0, 102.0, 98.0, 101.0, 99.0];
         let b = [120.0, 123.0, 118.0, 121.0, 119.0];
         let slower = runs(&a, &b);
@@ -189,7 +205,7 @@ mod tests {
             "{unclear:?}"
         );
         assert_eq!(runs(&a, &a).ratio.value, 1.0);
-        // A resample's mean scatters by the deviation over the root of the count.
+        // The standard error of a mean is the deviation divided by the square root of the count.
         let low = slower.a.low;
         let high = slower.a.high;
         assert!(
@@ -200,12 +216,12 @@ mod tests {
 
     #[test]
     fn intervals_are_drawn_whole() {
-        // Nine calm seconds and one bad one: the tail hangs on how often that one is drawn.
+        // Nine calm seconds and a bad one: the tail depends on how often the bad one is drawn.
         let calm = Sparse(vec![(1000, 990), (2000, 10)]);
         let bad = Sparse(vec![(1000, 500), (9000, 500)]);
-        let mut all = vec![calm; 9];
-        all.push(bad);
-        let dense = Dense::new(&all);
+        let mut seconds = vec![calm; 9];
+        seconds.push(bad);
+        let dense = Dense::new(&seconds);
         assert_eq!((dense.samples(), dense.len()), (10_000, 10));
         let compared = intervals(&dense, &dense, &[0.5, 0.99]);
         assert_eq!(compared[0].a.value, 1000.0);

@@ -1,5 +1,5 @@
-//! The one clock: CLOCK_MONOTONIC, which all processes of a host share. So the send time that a
-//! record carries can be compared by whoever reads it, in this process or another.
+//! The benchmark's clock, CLOCK_MONOTONIC. All processes of a host share it, so a consumer in
+//! another process can also compute a latency from the send time in a record.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -9,39 +9,39 @@ use rustix::process::setpriority_process;
 use rustix::thread::{clock_nanosleep_absolute, set_current_timer_slack};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
-const NANOS: u64 = 1_000_000_000;
+const NANOS/*>NANOS_PER_SECOND*/: u64 = 1_000_000_000;
 
 pub(crate) fn now() -> Monotonic {
     nanos(clock_gettime(ClockId::Monotonic))
 }
 
-/// What this process has used of all CPUs since it began.
+/// Returns the CPU time that all threads of this process have used since it started.
 pub(crate) fn cpu_time() -> Duration {
     Duration::from_nanos(nanos(clock_gettime(ClockId::ProcessCPUTime)).0)
 }
 
-fn nanos(time: Timespec) -> Monotonic {
+fn nanos/*>from_timespec*/(time: Timespec) -> Monotonic {
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Monotonic(seconds.saturating_mul(NANOS).saturating_add(nanos))
 }
 
-/// Waits until the moment has come.
-pub(crate) fn sleep_until(at: Monotonic) {
-    let at = timespec(Duration::from_nanos(at.0));
-    // A signal ends the wait early: then it begins again.
-    while clock_nanosleep_absolute(rustix::thread::ClockId::Monotonic, &at).is_err() {}
+/// Blocks the calling thread until `deadline`.
+pub(crate) fn sleep_until(deadline: Monotonic) {
+    let deadline = timespec(Duration::from_nanos(deadline.0));
+    // A signal interrupts the sleep. The deadline is absolute, so the call can simply be repeated.
+    while clock_nanosleep_absolute(rustix::thread::ClockId::Monotonic, &deadline).is_err() {}
 }
 
-/// The kernel may be 50 µs late with a thread's timers unless it is told otherwise.
-pub(crate) fn sharpen_timers() {
-    // Refused only to what is not a thread; then the timers stay as they are, and send lag shows it.
+/// Makes the calling thread's timers precise. By default, the kernel may fire them 50 µs late.
+pub(crate) fn sharpen_timers/*>minimize_timer_slack*/() {
+    // If this fails, the slack stays as it is, and shows in the send lag.
     let _ = set_current_timer_slack(NonZeroU64::new(1));
 }
 
-/// Lets the calling thread go before others of this host, where that is allowed: a generator that
-/// waits for a CPU is late. What it got, as a niceness: 0 is like everybody.
-pub(crate) fn go_first() -> i32 {
+/// Raises the calling thread's scheduling priority, because a generator that waits for a CPU sends
+/// late. Returns the new niceness, or 0 if the change is not permitted.
+pub(crate) fn go_first/*>raise_priority*/() -> i32 {
     const NICENESS: i32 = -15;
     match setpriority_process(None, NICENESS) {
         Ok(()) => NICENESS,
@@ -49,10 +49,10 @@ pub(crate) fn go_first() -> i32 {
     }
 }
 
-pub(crate) fn timespec(time: Duration) -> Timespec {
+pub(crate) fn timespec/*>to_timespec*/(duration: Duration) -> Timespec {
     Timespec {
-        tv_sec: i64::try_from(time.as_secs()).unwrap_or(i64::MAX),
-        tv_nsec: i64::from(time.subsec_nanos()),
+        tv_sec: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
+        tv_nsec: i64::from(duration.subsec_nanos()),
     }
 }
 
@@ -63,9 +63,9 @@ mod tests {
     #[test]
     fn a_wait_ends_after_its_moment() {
         sharpen_timers();
-        let at = now() + Duration::from_millis(2);
-        sleep_until(at);
-        assert!(now() >= at);
+        let deadline = now() + Duration::from_millis(2);
+        sleep_until(deadline);
+        assert!(now() >= deadline);
         sleep_until(Monotonic(1));
     }
 }

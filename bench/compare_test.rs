@@ -1,4 +1,4 @@
-//! Comparisons of folders whose figures are known.
+//! Tests of comparisons, on stored runs with known latencies.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,10 +14,11 @@ use crate::{Comparison, Rate, compare, files};
 
 const SECOND: u64 = 1_000_000_000;
 const SECONDS: u64 = 8;
-const PER_S: u64 = 2500;
+const PER_S/*>REQUESTS_PER_S*/: u64 = 2500;
 
-/// A run whose latencies are even from 0 to `micros`, a little different each second.
-fn leave(dir: &Path, started_ms: u64, micros: u64, interrupted: bool) {
+/// Writes a run to `dir` whose latencies are uniform from 0 to `micros`, and differ slightly from
+/// second to second.
+fn leave/*>write_run*/(dir: &Path, started_ms: u64, micros: u64, interrupted: bool) {
     let window = Window {
         begin: Monotonic(SECOND),
         end: Monotonic((SECONDS + 1) * SECOND),
@@ -30,18 +31,20 @@ fn leave(dir: &Path, started_ms: u64, micros: u64, interrupted: bool) {
             intended,
             started: intended,
         };
-        let part = n * 7919 % PER_S;
+        // Multiplying by a prime shuffles the latencies within a second.
+        let rank = n * 7919 % PER_S;
         let second = n / PER_S;
-        let time = Duration::from_nanos((micros * 1000 + second * 100) * part / PER_S + 1000);
+        let latency = Duration::from_nanos((micros * 1000 + second * 100) * rank / PER_S + 1000);
         let mut published = counts[0].lock();
         published.started(sent);
-        published.acknowledged(sent, intended + time);
+        published.acknowledged(sent, intended + latency);
         drop(published);
         if (n + 1) % PER_S == 0 {
             totals.collect(intended, &counts, &[]);
         }
     }
     let mut settings = settings(Rate::PerSecond(2.0 * PER_S as f64));
+    // 777 selects a run whose settings differ from those of the others.
     settings.load.size = if micros == 777 { 50 } else { 100 };
     let mut facts = facts();
     facts.started_ms = started_ms;
@@ -52,9 +55,10 @@ fn leave(dir: &Path, started_ms: u64, micros: u64, interrupted: bool) {
     files::write(dir, &outcome, &totals, &Value::Null).unwrap();
 }
 
-/// As exact as histograms of three digits are, and the interval holds it.
-fn p99_ratio(compared: &Comparison, expected: f64) {
-    let mut lines = compared.lines.iter();
+/// Asserts that the ratio of the publish p99 is `expected`, and that its confidence interval
+/// includes that value. The tolerance allows for histograms with three significant digits.
+fn p99_ratio/*>assert_p99_ratio*/(comparison: &Comparison, expected: f64) {
+    let mut lines = comparison.lines.iter();
     let line = lines.find(|line| line.what == "publish p99").unwrap();
     assert!((line.ratio.value - expected).abs() < 0.005, "{line:?}");
     let interval = line.ratio.low - 0.005..=line.ratio.high + 0.005;
@@ -83,7 +87,7 @@ fn one_run_of_each_is_compared_by_its_seconds() {
         "{p50:?}"
     );
     assert!(p50.ratio.low > 1.28 && p50.ratio.high < 1.32, "{p50:?}");
-    // Twenty thousand samples do not tell the 99.99th percentile.
+    // 20,000 samples are too few for the 99.99th percentile.
     assert!(worse.lines.iter().all(|line| line.what != "publish p99_99"));
     let equal = compare(&a, &same, None).unwrap();
     assert!(
@@ -107,46 +111,46 @@ fn five_runs_that_took_turns_are_compared_by_run() {
         leave(&a.join(n.to_string()), 2 * n, 1000 + n, false);
         leave(&b.join(n.to_string()), 2 * n + 1, 900 + n, false);
     }
-    let compared = compare(&a, &b, None).unwrap();
-    assert_eq!((compared.runs_a, compared.runs_b), (5, 5));
-    assert!(compared.method.contains("over runs"));
-    assert_eq!(compared.warnings, [""; 0]);
+    let comparison = compare(&a, &b, None).unwrap();
+    assert_eq!((comparison.runs_a, comparison.runs_b), (5, 5));
+    assert!(comparison.method.contains("over runs"));
+    assert_eq!(comparison.warnings, [""; 0]);
     assert!(
-        compared.verdict.starts_with("publish p99: B is better: -"),
+        comparison.verdict.starts_with("publish p99: B is better: -"),
         "{}",
-        compared.verdict
+        comparison.verdict
     );
-    p99_ratio(&compared, 0.9);
-    let rate = &compared.lines[0];
+    p99_ratio(&comparison, 0.9);
+    let rate = &comparison.lines[0];
     assert_eq!(rate.what, "rate");
-    // The last batch of each is acknowledged after the end.
+    // The last batch of each run is acknowledged after the window.
     assert!((rate.a.value - 5000.0).abs() < 1.0, "{rate:?}");
-    // Without turns, it says so: here A begins twice.
+    // A now runs twice in a row, which causes a warning.
     leave(&a.join("4"), 1, 1004, false);
-    let compared = compare(&a, &b, None).unwrap();
+    let comparison = compare(&a, &b, None).unwrap();
     assert!(
-        compared.warnings[0].contains("take turns"),
+        comparison.warnings[0].contains("take turns"),
         "{:?}",
-        compared.warnings
+        comparison.warnings
     );
 }
 
 #[test]
-fn what_cannot_be_compared_says_why() {
+fn what_cannot_be_compared_says_why/*>a_comparison_that_is_not_possible_reports_the_reason*/() {
     let dir = tempfile::tempdir().unwrap();
     let [a, stopped, other] = ["a", "stopped", "other"].map(|name| dir.path().join(name));
     leave(&a, 1, 1000, false);
     leave(&stopped, 2, 1000, true);
     leave(&other, 3, 777, false);
-    let compared = compare(&a, &stopped, None).unwrap();
-    assert!(!compared.valid);
+    let comparison = compare(&a, &stopped, None).unwrap();
+    assert!(!comparison.valid);
     assert!(
-        compared
+        comparison
             .verdict
             .starts_with("no verdict: a run of B is not valid: interrupted")
     );
-    let compared = compare(&a, &other, None).unwrap();
-    assert_eq!(compared.warnings[0], "load/size differs: A 100, B 50");
+    let comparison = compare(&a, &other, None).unwrap();
+    assert_eq!(comparison.warnings[0], "load/size differs: A 100, B 50");
     let nothing = compare(&a, dir.path().join("none").as_path(), None);
     assert!(nothing.is_err());
     std::fs::write(other.join("result.json"), "{\"format\": 99}").unwrap();

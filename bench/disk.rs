@@ -1,5 +1,5 @@
-//! Writes that are flushed, to a file that was written before: the least that durability costs. And
-//! reads of it that go past the page cache.
+//! Measures the bare disk. A flushed write to a prewritten file is the minimum cost of durability.
+//! Reads of that file bypass the page cache.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -9,104 +9,115 @@ use std::time::Duration;
 use crate::histogram::{self, Times, times};
 use crate::{Error, clock};
 
+/// Linux's `open` flag for direct I/O. Its value depends on the architecture.
 const O_DIRECT: i32 = if cfg!(target_arch = "aarch64") {
     0x10000
 } else {
     0x4000
 };
-/// Direct I/O wants memory and places that are multiples of this.
-const ALIGNED_BYTES: usize = 4096;
-const LARGE_BYTES: usize = 1 << 20;
+/// The alignment of buffers and file positions that direct I/O requires.
+const ALIGNED_BYTES/*>ALIGNMENT_BYTES*/: usize = 4096;
+/// The size of each read, and of the largest write.
+const LARGE_BYTES/*>BLOCK_BYTES_MAX*/: usize = 1 << 20;
+/// The size of the probe file. Reads and writes wrap around at its end.
 const FILE_BYTES: usize = 64 << 20;
-/// Enough for the disk to have something to do at any time.
-const READERS: usize = 4;
+/// The number of concurrent reads, enough to keep the disk busy.
+const READERS/*>READER_THREADS*/: usize = 4;
 
-/// A file without a name, so that nothing is left of it.
+/// A file for timing direct reads and writes. It is unlinked, so it leaves nothing behind.
 #[derive(Debug)]
-pub(crate) struct Disk {
+pub(crate) struct Disk/*>DiskProbe*/ {
     file: File,
-    memory: Vec<u8>,
-    aligned: usize,
+    /// The bytes to write, with padding for alignment.
+    memory/*>buffer*/: Vec<u8>,
+    /// The index of the first byte in the buffer that is aligned for direct I/O.
+    aligned/*>aligned_start*/: usize,
 }
 
 impl Disk {
+    /// Creates the probe file in `dir` and fills it, so that later writes allocate no blocks.
+    ///
     /// # Errors
-    /// `Io`, also where the file system does no direct I/O.
+    /// `Io`, also if the file system doesn't support direct I/O.
     pub(crate) fn prewrite(dir: &Path) -> Result<Self, Error> {
         let path = dir.join(".bench.floor");
-        let failed = || Error::io(format!("write and flush {} directly", path.display()));
-        // Root measures in a folder of the service's user, so a link of this name must not be followed.
+        let io_error = || Error::io(format!("write and flush {} directly", path.display()));
+        // Root may measure in a directory that the service's user owns, so a symbolic link of this
+        // name must not be followed.
         let _ = std::fs::remove_file(&path);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true);
         options.custom_flags(O_DIRECT);
-        let file = options.open(&path).map_err(failed())?;
-        std::fs::remove_file(&path).map_err(failed())?;
-        let memory = vec![0x5a; LARGE_BYTES + ALIGNED_BYTES];
-        let aligned = memory.as_ptr().align_offset(ALIGNED_BYTES);
+        let file = options.open(&path).map_err(io_error())?;
+        std::fs::remove_file(&path).map_err(io_error())?;
+        let buffer = vec![0x5a; LARGE_BYTES + ALIGNED_BYTES];
+        let aligned_start = buffer.as_ptr().align_offset(ALIGNED_BYTES);
         let disk = Self {
             file,
-            memory,
-            aligned,
+            memory: buffer,
+            aligned: aligned_start,
         };
-        for place in (0..FILE_BYTES).step_by(LARGE_BYTES) {
+        for position in (0..FILE_BYTES).step_by(LARGE_BYTES) {
             let written = disk
                 .file
-                .write_all_at(disk.block(LARGE_BYTES), place as u64);
-            written.map_err(failed())?;
+                .write_all_at(disk.block(LARGE_BYTES), position as u64);
+            written.map_err(io_error())?;
         }
-        disk.file.sync_all().map_err(failed())?;
+        disk.file.sync_all().map_err(io_error())?;
         Ok(disk)
     }
 
-    fn block(&self, bytes: usize) -> &[u8] {
+    /// Returns an aligned slice of length `bytes` to write.
+    fn block/*>aligned_block*/(&self, bytes: usize) -> &[u8] {
         &self.memory[self.aligned..self.aligned + bytes]
     }
 
-    /// Writes and flushes one block after the other. `bytes` is 4 KiB to 1 MiB, a multiple of 4 KiB.
-    pub(crate) fn flushes(
+    /// Writes and flushes `count` blocks in sequence, records each latency, and returns the total
+    /// time. `bytes` is the block size: a multiple of 4 KiB, up to 1 MiB.
+    pub(crate) fn flushes/*>time_flushes*/(
         &self,
         bytes: usize,
         count: usize,
-        times: &mut Times,
+        latencies: &mut Times,
     ) -> Result<Duration, Error> {
         let begin = clock::now();
         for n in 0..count {
             let start = clock::now();
-            let place = (n * bytes % FILE_BYTES) as u64;
-            let written = self.file.write_all_at(self.block(bytes), place);
+            let position = (n * bytes % FILE_BYTES) as u64;
+            let written = self.file.write_all_at(self.block(bytes), position);
             written
                 .and_then(|()| self.file.sync_data())
                 .map_err(Error::io("write and flush a block"))?;
-            histogram::record(times, clock::now().since(start));
+            histogram::record(latencies, clock::now().since(start));
         }
         Ok(clock::now().since(begin))
     }
 
-    /// Reads `count` blocks of 1 MiB directly, `READERS` at a time.
-    pub(crate) fn reads(&self, count: usize, all: &mut Times) -> Result<Duration, Error> {
+    /// Reads `count` blocks of 1 MiB on [`READERS`] threads, records each latency, and returns the
+    /// total time.
+    pub(crate) fn reads/*>time_reads*/(&self, count: usize, latencies: &mut Times) -> Result<Duration, Error> {
         let begin = clock::now();
         let read = |reader: usize| -> std::io::Result<Times> {
-            let mut mine = times();
-            let mut memory = vec![0; LARGE_BYTES + ALIGNED_BYTES];
-            let aligned = memory.as_ptr().align_offset(ALIGNED_BYTES);
-            let block = &mut memory[aligned..aligned + LARGE_BYTES];
+            let mut reader_latencies = times();
+            let mut buffer = vec![0; LARGE_BYTES + ALIGNED_BYTES];
+            let aligned_start = buffer.as_ptr().align_offset(ALIGNED_BYTES);
+            let block = &mut buffer[aligned_start..aligned_start + LARGE_BYTES];
             for n in (reader..count).step_by(READERS) {
                 let start = clock::now();
-                let place = (n * LARGE_BYTES % FILE_BYTES) as u64;
-                self.file.read_exact_at(block, place)?;
-                histogram::record(&mut mine, clock::now().since(start));
+                let position = (n * LARGE_BYTES % FILE_BYTES) as u64;
+                self.file.read_exact_at(block, position)?;
+                histogram::record(&mut reader_latencies, clock::now().since(start));
             }
-            Ok(mine)
+            Ok(reader_latencies)
         };
         std::thread::scope(|scope| {
             let readers: Vec<_> = (0..READERS)
                 .map(|reader| scope.spawn(move || read(reader)))
                 .collect();
             for reader in readers {
-                let mine = reader.join().expect("a reader panicked");
-                let mine = mine.map_err(Error::io("read a block directly"))?;
-                all.add(&mine).expect("the same bounds");
+                let reader_latencies = reader.join().expect("a reader panicked");
+                let reader_latencies = reader_latencies.map_err(Error::io("read a block directly"))?;
+                latencies.add(&reader_latencies).expect("all histograms have the same bounds");
             }
             Ok::<(), Error>(())
         })?;

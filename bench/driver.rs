@@ -1,5 +1,5 @@
-//! The protocols that a broker is driven by: a closed list. What is said here in general, each
-//! driver's module does.
+//! Dispatch over the protocols that the benchmark supports. Each enum forwards to its
+//! implementation in `kafka` or `native`.
 
 use std::ops::Range;
 
@@ -13,14 +13,15 @@ use crate::socket::{Framing, Socket};
 use crate::tally::Consumed;
 use crate::{Error, Settings, kafka, native};
 
-/// A topic that was found or created, with all that lanes and readers are made from.
+/// The partitions and leaders of the benchmark's topic, from which producers and readers are built.
 #[derive(Debug)]
-pub(crate) enum Layout {
+pub(crate) enum Layout/*>TopicLayout*/ {
     Kafka(kafka::Layout),
     Native(native::Layout),
 }
 
 impl Layout {
+    /// Looks up the topic and its leaders, and creates the topic if it is missing.
     pub(crate) fn open(settings: &Settings) -> Result<Self, Error> {
         match settings.target.driver {
             Driver::Kafka | Driver::Client => kafka::Layout::open(settings).map(Self::Kafka),
@@ -28,7 +29,7 @@ impl Layout {
         }
     }
 
-    /// What the cluster says about how safe a record is, as name and value.
+    /// Returns the durability settings that the cluster reported, as names and values.
     pub(crate) fn durability(&self) -> &[(String, String)] {
         match self {
             Self::Kafka(layout) => &layout.durability,
@@ -36,22 +37,22 @@ impl Layout {
         }
     }
 
-    /// The producing ends, one a connection.
-    pub(crate) fn lanes(&self, settings: &Settings, run: u64) -> Result<Vec<Lane>, Error> {
+    /// Builds one codec per producing connection. Their batches are stamped with `run_id`.
+    pub(crate) fn lanes/*>produce_codecs*/(&self, settings: &Settings, run_id: u64) -> Result<Vec<Lane>, Error> {
         match self {
             Self::Kafka(layout) => {
-                let lanes = layout.lanes(settings, run)?;
-                Ok(lanes.into_iter().map(Lane::Kafka).collect())
+                let codecs = layout.lanes(settings, run_id)?;
+                Ok(codecs.into_iter().map(Lane::Kafka).collect())
             }
             Self::Native(layout) => {
-                let lanes = layout.lanes(settings, run)?;
-                Ok(lanes.into_iter().map(Lane::Native).collect())
+                let codecs = layout.lanes(settings, run_id)?;
+                Ok(codecs.into_iter().map(Lane::Native).collect())
             }
         }
     }
 
-    /// The consuming ends, one a connection.
-    pub(crate) fn readers(&self, settings: &Settings) -> Result<Vec<Reader>, Error> {
+    /// Connects the consumers, and divides the partitions among them.
+    pub(crate) fn readers/*>connect_readers*/(&self, settings: &Settings) -> Result<Vec<Reader>, Error> {
         match self {
             Self::Kafka(layout) => {
                 let readers = layout.readers(settings)?;
@@ -69,57 +70,60 @@ impl Layout {
     }
 }
 
-/// The requests and acknowledgements of one producing connection.
+/// Encodes the Produce requests of one connection, and decodes their responses.
 #[derive(Debug)]
-pub(crate) enum Lane {
+pub(crate) enum Lane/*>ProduceCodec*/ {
     Kafka(kafka::Lane),
     Native(native::Lane),
 }
 
 impl Lane {
-    /// Connects, and says what must be said before the first request.
+    /// Connects to the leader, and completes the login and handshake that precede the first
+    /// request.
     pub(crate) fn connect(&mut self, security: &Security) -> Result<(Socket, Session), Error> {
         match self {
-            Self::Kafka(lane) => Session::open(lane.address(), Framing::Kafka, security),
-            Self::Native(lane) => lane.connect(security),
+            Self::Kafka(codec) => Session::open(codec.address(), Framing::Kafka, security),
+            Self::Native(codec) => codec.connect(security),
         }
     }
 
-    /// Hands the next request to the socket, with its send time in the record.
+    /// Queues the next Produce request on `socket`, with its intended start time in the first
+    /// record.
     pub(crate) fn send(&mut self, socket: &mut Socket, intended: Monotonic) -> Result<(), Error> {
         match self {
-            Self::Kafka(lane) => lane.send(socket, intended),
-            Self::Native(lane) => lane.send(socket, intended),
+            Self::Kafka(codec) => codec.send(socket, intended),
+            Self::Native(codec) => codec.send(socket, intended),
         }
     }
 
-    /// Reads one frame that came: which of the requests without an answer it is for, counted from
-    /// the oldest, and what became of it.
-    pub(crate) fn answer(
+    /// Decodes the Produce response at `frame` in the socket's input. Returns the index of its
+    /// request among those in flight, oldest first, and the outcome.
+    pub(crate) fn answer/*>decode_response*/(
         &mut self,
         socket: &mut Socket,
         frame: Range<usize>,
     ) -> Result<(usize, Answer), Error> {
         match self {
-            Self::Kafka(lane) => {
-                let (answer, throttle_ms) = lane.answer(socket.bytes(frame))?;
+            Self::Kafka(codec) => {
+                let (outcome, throttle_ms) = codec.answer(socket.bytes(frame))?;
                 socket.throttle(throttle_ms);
-                Ok((0, answer))
+                // Kafka's responses arrive in the order of the requests.
+                Ok((0, outcome))
             }
-            Self::Native(lane) => lane.answer(socket.bytes(frame)),
+            Self::Native(codec) => codec.answer(socket.bytes(frame)),
         }
     }
 }
 
-/// The producer of a client library.
+/// The producer of a client library, which retries and follows leader changes.
 #[derive(Debug)]
-pub(crate) enum Producer {
+pub(crate) enum Producer/*>LibraryProducer*/ {
     Kafka(kafka::Producer),
     Native(native::Producer),
 }
 
 impl Producer {
-    /// Its tasks stay on the caller's runtime.
+    /// Connects to the cluster. The producer's background tasks run on the caller's runtime.
     pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
         Ok(match settings.target.driver {
             Driver::Kafka | Driver::Client => {
@@ -129,8 +133,8 @@ impl Producer {
         })
     }
 
-    /// Waits until all records are acknowledged, or the library has given one up.
-    pub(crate) async fn write(&self, partition: PartitionIndex, records: &Records) -> Answer {
+    /// Sends `records`, and waits until all are acknowledged or the library has given up on one.
+    pub(crate) async fn write/*>produce*/(&self, partition: PartitionIndex, records: &Records) -> Answer {
         match self {
             Self::Kafka(producer) => producer.write(partition, records).await,
             Self::Native(producer) => producer.write(partition, records).await,
@@ -138,17 +142,20 @@ impl Producer {
     }
 }
 
-/// One consuming connection, or the consumer of the native client library.
+/// A consumer of some of the topic's partitions.
 #[derive(Debug)]
-pub(crate) enum Reader {
+pub(crate) enum Reader/*>TopicReader*/ {
+    /// A connection that sends Fetch requests.
     Kafka(kafka::Reader),
+    /// A connection with a subscription in the native protocol.
     Native(native::Reader),
+    /// The consumer of the native client library, which follows leader changes.
     Library(Box<native::Consumer>),
 }
 
 impl Reader {
-    /// Waits for records, a quarter of a second at most if none come.
-    pub(crate) fn wait(&mut self) -> Result<(), Error> {
+    /// Waits for records, or for a quarter of a second if none arrive.
+    pub(crate) fn wait/*>poll*/(&mut self) -> Result<(), Error> {
         match self {
             Self::Kafka(reader) => reader.wait(),
             Self::Native(reader) => reader.wait(),
@@ -156,19 +163,20 @@ impl Reader {
         }
     }
 
-    /// Counts what the last `wait` brought.
-    pub(crate) fn count(&mut self, consumed: &mut Consumed) -> Result<(), Error> {
+    /// Adds the records that the last [`Self::wait`] received to `stats`.
+    pub(crate) fn count/*>count_received*/(&mut self, stats: &mut Consumed) -> Result<(), Error> {
         match self {
-            Self::Kafka(reader) => reader.count(consumed),
-            Self::Native(reader) => reader.count(consumed),
+            Self::Kafka(reader) => reader.count(stats),
+            Self::Native(reader) => reader.count(stats),
             Self::Library(consumer) => {
-                consumer.count(consumed);
+                consumer.count(stats);
                 Ok(())
             }
         }
     }
 
-    /// Whether all was read that the topic held at the start; never at the end of the log.
+    /// Returns whether the reader has read all records that existed when the run started. Always
+    /// false for a reader that follows the end of the log.
     pub(crate) fn is_done(&self) -> bool {
         match self {
             Self::Kafka(reader) => reader.is_done(),

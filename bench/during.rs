@@ -1,4 +1,5 @@
-//! `--during`: what is done to a cluster while it is measured, and how long producers feel it.
+//! `--during`: runs a command that disturbs the cluster during the measurement, and reports how
+//! long producers had to wait.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,51 +14,56 @@ use crate::stop::Stop;
 use crate::tally::{SLOT, Slot, Window};
 use crate::{Error, clock};
 
-/// How often it is looked whether the run was stopped.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often the waiting thread checks whether the run was stopped.
+const LOOK/*>STOP_CHECK_INTERVAL*/: Duration = Duration::from_millis(100);
 
-/// A command that runs once, or again and again.
+/// A shell command that runs during the measurement, once or periodically (`--during`).
 #[derive(Clone, Debug, Serialize)]
-pub struct During {
-    /// For `sh`. Its variable `CORELOG_BOOTSTRAP` names the brokers that are measured.
+pub struct During/*>DuringCommand*/ {
+    /// The command line for `sh`. The environment variable `CORELOG_BOOTSTRAP` lists the measured
+    /// brokers.
     pub command: String,
-    /// From the beginning of the measured time to the first start.
+    /// The time from the start of the measurement window to the first execution.
     #[serde(rename = "at_s", serialize_with = "seconds")]
-    pub at: Duration,
-    /// From each start to the next; a run that takes longer leaves some out.
+    pub at/*>delay*/: Duration,
+    /// The time between two starts, or `None` to run once. Starts are skipped while the command is
+    /// still running.
     #[serde(rename = "every_s", serialize_with = "seconds_if_any")]
-    pub every: Option<Duration>,
+    pub every/*>period*/: Option<Duration>,
 }
 
-fn seconds_if_any<S: serde::Serializer>(
-    time: &Option<Duration>,
-    out: S,
+fn seconds_if_any/*>serialize_optional_seconds*/<S: serde::Serializer>(
+    duration: &Option<Duration>,
+    serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    time.map(|time| time.as_secs_f64()).serialize(out)
+    duration.map(|duration| duration.as_secs_f64()).serialize(serializer)
 }
 
-/// One run of the command.
+/// The times and exit status of one execution of the `--during` command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Done {
-    pub begun: Monotonic,
+pub(crate) struct Done/*>CommandExecution*/ {
+    pub begun/*>started*/: Monotonic,
     pub ended: Monotonic,
     pub status: ExitStatus,
 }
 
-/// One run of the command, and what producers felt of it.
+/// One execution of the `--during` command, and the pause that it caused for producers.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
-pub struct Event {
-    /// Since the measured time began.
+pub struct Event/*>CommandEvent*/ {
+    /// When the command started, in seconds since the measurement window began.
     pub at_s: f64,
+    /// How long the command ran.
     pub took_s: f64,
-    /// The longest that a request waited for its acknowledgement, of those that came before the next event.
+    /// The highest latency among the requests that were acknowledged between this event and the
+    /// next.
     pub pause_ms: f64,
 }
 
-/// The pauses of all events, in milliseconds. A percentile is the smallest pause that so many of them
-/// do not exceed.
+/// The distribution of the producers' pauses over all `--during` events, in milliseconds.
+/// Percentiles use the nearest-rank method.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
-pub struct Pauses {
+pub struct Pauses/*>PauseSummary*/ {
+    /// The number of events.
     pub count: usize,
     pub p50: f64,
     pub p99: f64,
@@ -65,7 +71,8 @@ pub struct Pauses {
 }
 
 impl During {
-    /// Runs the command as often as the window has room for, and waits for each run to end.
+    /// Runs the command on its schedule until `window` ends or the run is stopped. Waits for each
+    /// execution to finish.
     ///
     /// # Errors
     /// `Io` if there is no shell.
@@ -75,88 +82,91 @@ impl During {
         window: Window,
         stop: &Stop,
     ) -> Result<Vec<Done>, Error> {
-        let mut done = Vec::new();
-        let mut next = window.begin + self.at;
-        while next < window.end {
-            while clock::now() < next {
+        let mut executions = Vec::new();
+        let mut next_start = window.begin + self.at;
+        while next_start < window.end {
+            while clock::now() < next_start {
                 if stop.is_requested() {
-                    return Ok(done);
+                    return Ok(executions);
                 }
-                clock::sleep_until(next.min(clock::now() + LOOK));
+                clock::sleep_until(next_start.min(clock::now() + LOOK));
             }
-            let begun = clock::now();
+            let started = clock::now();
             let status = Command::new("sh")
                 .args(["-c", &self.command])
                 .env("CORELOG_BOOTSTRAP", bootstrap.join(","))
                 .stdin(Stdio::null())
-                // What is printed there is the result of the run.
+                // Standard output is reserved for the benchmark's result.
                 .stdout(io::stderr())
                 .status()
                 .map_err(Error::io("run the command of an event"))?;
             let ended = clock::now();
-            done.push(Done {
-                begun,
+            executions.push(Done {
+                begun: started,
                 ended,
                 status,
             });
-            let Some(every) = self.every else { break };
-            while next <= ended {
-                next = next + every;
+            let Some(period) = self.every else { break };
+            // Skip the starts that were missed while the command ran.
+            while next_start <= ended {
+                next_start = next_start + period;
             }
         }
-        Ok(done)
+        Ok(executions)
     }
 }
 
-/// Why the pauses say nothing.
-pub(crate) fn failures(done: &[Done], window: Window) -> Vec<String> {
+/// Returns a message for each execution that failed or outlasted `window`. Either makes the run
+/// invalid.
+pub(crate) fn failures/*>command_failures*/(executions: &[Done], window: Window) -> Vec<String> {
     let mut failures = Vec::new();
-    for done in done {
-        if !done.status.success() {
-            failures.push(format!("the command failed: {}", done.status));
+    for execution in executions {
+        if !execution.status.success() {
+            failures.push(format!("the command failed: {}", execution.status));
         }
-        if done.ended > window.end {
+        if execution.ended > window.end {
             failures.push("the command was not done when the measured time was over".to_owned());
         }
     }
     failures
 }
 
-/// What producers felt of each run of the command.
-pub(crate) fn events(window: Window, slots: &BTreeMap<u64, Slot>, done: &[Done]) -> Vec<Event> {
-    let starts = done.iter().map(|done| done.begun.since(window.begin));
-    let next = starts.clone().skip(1).chain([Duration::MAX]);
-    let each = done.iter().zip(starts.zip(next));
-    each.map(|(done, (at, next))| Event {
-        at_s: at.as_secs_f64(),
-        took_s: done.ended.since(done.begun).as_secs_f64(),
-        pause_ms: pause(slots, at, next).as_secs_f64() * 1e3,
+/// Returns one event per execution, with the producers' pause taken from the timeline in `slots`.
+pub(crate) fn events/*>command_events*/(window: Window, slots: &BTreeMap<u64, Slot>, executions: &[Done]) -> Vec<Event> {
+    let starts = executions.iter().map(|execution| execution.begun.since(window.begin));
+    let next_starts = starts.clone().skip(1).chain([Duration::MAX]);
+    let periods = executions.iter().zip(starts.zip(next_starts));
+    periods.map(|(execution, (start, next_start))| Event {
+        at_s: start.as_secs_f64(),
+        took_s: execution.ended.since(execution.begun).as_secs_f64(),
+        pause_ms: pause(slots, start, next_start).as_secs_f64() * 1e3,
     })
     .collect()
 }
 
-/// The slowest of the requests that were acknowledged after `from`, up to `until`. A slot does not know
-/// when in it a request began: it counts as its end.
-fn pause(slots: &BTreeMap<u64, Slot>, from: Duration, until: Duration) -> Duration {
-    let of_event = slots.iter().filter_map(|(number, slot)| {
-        let end = SLOT.saturating_mul(u32::try_from(number.saturating_add(1)).unwrap_or(u32::MAX));
-        let acknowledged = end.saturating_add(slot.slowest);
+/// Returns the highest latency among the requests acknowledged after `from` and up to `until`. Both
+/// count from the start of the measurement window.
+fn pause/*>longest_pause*/(slots: &BTreeMap<u64, Slot>, from: Duration, until: Duration) -> Duration {
+    let latencies = slots.iter().filter_map(|(index, slot)| {
+        // A slot doesn't record when its slowest request started, so assume the slot's end.
+        let slot_end = SLOT.saturating_mul(u32::try_from(index.saturating_add(1)).unwrap_or(u32::MAX));
+        let acknowledged = slot_end.saturating_add(slot.slowest);
         (from < acknowledged && acknowledged <= until).then_some(slot.slowest)
     });
-    of_event.max().unwrap_or_default()
+    latencies.max().unwrap_or_default()
 }
 
 impl Pauses {
-    /// None without an event.
-    pub(crate) fn of(events: &[Event]) -> Option<Self> {
-        let mut all: Vec<f64> = events.iter().map(|event| event.pause_ms).collect();
-        all.sort_by(f64::total_cmp);
+    /// Summarizes the pauses of `events`. Returns `None` if there are no events.
+    pub(crate) fn of/*>from_events*/(events: &[Event]) -> Option<Self> {
+        let mut pauses: Vec<f64> = events.iter().map(|event| event.pause_ms).collect();
+        pauses.sort_by(f64::total_cmp);
         let percentile = |percent: usize| {
-            let rank = (all.len() * percent).div_ceil(100).max(1);
-            all.get(rank - 1).copied()
+            let rank = (pauses.len() * percent).div_ceil(100).max(1);
+            pauses.get(rank - 1).copied()
         };
         Some(Self {
-            count: all.len(),
+            count: pauses.len(),
             p50: percentile(50)?,
             p99: percentile(99)?,
             max: percentile(100)?,
@@ -177,16 +187,16 @@ mod tests {
     }
 
     #[test]
-    fn pauses_are_told_by_rank() {
+    fn pauses_are_told_by_rank/*>pause_percentiles_use_the_nearest_rank*/() {
         assert_eq!(Pauses::of(&[]), None);
-        let one = Pauses::of(&[event(7.0)]).unwrap();
-        assert_eq!((one.p50, one.p99, one.max), (7.0, 7.0, 7.0));
+        let single = Pauses::of(&[event(7.0)]).unwrap();
+        assert_eq!((single.p50, single.p99, single.max), (7.0, 7.0, 7.0));
         let events: Vec<Event> = (1..=200).rev().map(|ms| event(f64::from(ms))).collect();
-        let all = Pauses::of(&events).unwrap();
-        assert_eq!((all.p50, all.p99, all.max), (100.0, 198.0, 200.0));
+        let many = Pauses::of(&events).unwrap();
+        assert_eq!((many.p50, many.p99, many.max), (100.0, 198.0, 200.0));
     }
 
-    /// The command runs at 0.5, 1 and 1.5 s. What is on its way then is held up.
+    /// The command runs at 0.5, 1 and 1.5 s, and delays the requests that are in flight then.
     #[test]
     fn a_pause_belongs_to_the_event_before_its_end() {
         let slot = |ms| Slot {

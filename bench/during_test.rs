@@ -1,4 +1,4 @@
-//! Runs that are disturbed, and the driver that goes on meanwhile.
+//! Tests of `--during`, and of the driver that uses the client library.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -9,34 +9,35 @@ use crate::run_test::{measure, near, one_of_three, settings};
 use crate::sink::{AnswerAt, Sink};
 use crate::{Acks, Driver, During, Error, Kind, Mode, Outcome, Rate, Settings, Stop, run};
 
-/// The broker answers nothing from 1 s to 1.5 s after the first request, which is 0.5 s of the measured time.
+/// The broker sends no responses from 1 s to 1.5 s after the first request. This stall begins 0.5 s
+/// into the measurement window.
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
-fn a_pause_is_told_of_the_event_before_it() {
+fn a_pause_is_told_of_the_event_before_it/*>a_pause_is_attributed_to_the_event_before_it*/() {
     one_of_three(&[Driver::Kafka, Driver::Client, Driver::Native], |driver| {
-        let first = OnceLock::new();
-        let answer_at: AnswerAt = Arc::new(move |came: Monotonic| {
-            let from = *first.get_or_init(|| came) + Duration::from_secs(1);
+        let first_arrival = OnceLock::new();
+        let respond_at: AnswerAt = Arc::new(move |arrival: Monotonic| {
+            let from = *first_arrival.get_or_init(|| arrival) + Duration::from_secs(1);
             let until = from + Duration::from_millis(500);
-            if (from..until).contains(&came) {
+            if (from..until).contains(&arrival) {
                 until
             } else {
-                came
+                arrival
             }
         });
-        let (outcome, dir) = measure(Some(answer_at), Rate::PerSecond(1000.0), |settings| {
+        let (outcome, dir) = measure(Some(respond_at), Rate::PerSecond(1000.0), |settings| {
             settings.target.driver = driver;
             settings.load.acks = Acks::Leader;
-            let heard = settings.out.join("heard");
+            let output_path = settings.out.join("output");
             settings.during = Some(During {
-                command: format!("echo $CORELOG_BOOTSTRAP >> {}", heard.display()),
+                command: format!("echo $CORELOG_BOOTSTRAP >> {}", output_path.display()),
                 at: Duration::from_millis(400),
                 every: Some(Duration::from_millis(800)),
             });
         });
-        let heard = std::fs::read_to_string(dir.path().join("heard")).unwrap();
+        let output = std::fs::read_to_string(dir.path().join("output")).unwrap();
         let address = outcome.settings.target.bootstrap[0].as_str();
-        assert_eq!(heard.lines().collect::<Vec<_>>(), [address; 2]);
+        assert_eq!(output.lines().collect::<Vec<_>>(), [address; 2]);
         let [during, after] = outcome.events[..] else {
             panic!("{:?}", outcome.events);
         };
@@ -85,13 +86,13 @@ fn the_client_driver_writes_every_request() {
     assert_eq!(refused(|s| s.load.rate = Rate::Max).kind, Kind::Usage);
 }
 
-fn by_client(settings: &mut Settings) {
+fn by_client/*>use_client_driver*/(settings: &mut Settings) {
     settings.target.driver = Driver::Client;
     settings.load.acks = Acks::Leader;
     settings.load.batch = 5;
 }
 
-fn errors(outcome: &Outcome) -> u64 {
+fn errors/*>failed_request_count*/(outcome: &Outcome) -> u64 {
     let counted = &outcome.counted;
     let refused: u64 = counted.requests_refused.values().sum();
     refused + counted.requests_unanswered + counted.requests_unsent

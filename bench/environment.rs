@@ -1,4 +1,4 @@
-//! env.json: what a reader needs to know of the host. What the host does not say is null.
+//! Describes the host for env.json. A value that the host doesn't provide is null.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,15 +12,19 @@ use crate::disk::Disk;
 use crate::histogram::{self, times};
 use crate::{Summary, clock};
 
-/// Wake-ups of the hiccup baseline, and how far they are apart.
-const HICCUPS: u32 = 500;
-const HICCUP_GAP: Duration = Duration::from_millis(2);
-const FLUSHES: usize = 200;
+/// The number of timer wake-ups that measure the host's scheduling delay.
+const HICCUPS/*>HICCUP_SAMPLES*/: u32 = 500;
+/// The time between two timer wake-ups that measure the host's scheduling delay.
+const HICCUP_GAP/*>HICCUP_INTERVAL*/: Duration = Duration::from_millis(2);
+/// The number of timed disk flushes: enough for a median and a rough tail.
+const FLUSHES/*>FLUSH_SAMPLES*/: usize = 200;
+/// The size of the write before each timed flush.
 const FLUSH_BYTES: usize = 4096;
-/// Interrupts that are listed.
+/// The maximum number of interrupts that env.json lists.
 const INTERRUPTS_MAX: usize = 256;
 
-/// Looks at the host for about a second. `dir` is where the disk is looked at.
+/// Describes this host as the JSON of env.json, including the disk that holds `dir`. Takes about a
+/// second.
 pub fn environment(dir: &Path) -> Value {
     json!({
         "kernel": kernel(),
@@ -39,30 +43,31 @@ pub fn environment(dir: &Path) -> Value {
     })
 }
 
-/// A file's text without the line's end.
-fn text(path: impl AsRef<Path>) -> Option<String> {
+/// Returns a file's text without surrounding whitespace, or `None` if it is unreadable or empty.
+fn text/*>read_trimmed*/(path: impl AsRef<Path>) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
-/// The value behind `name` and a colon.
-fn field(text: &str, name: &str) -> Option<String> {
+/// Returns the value of the first line of the form `name: value`.
+fn field/*>find_field*/(text: &str, name: &str) -> Option<String> {
     let lines = text.lines().filter_map(|line| line.split_once(':'));
-    let mut found = lines.filter(|(key, _)| key.trim() == name);
-    Some(found.next()?.1.trim().to_owned())
+    let mut matching = lines.filter(|(key, _)| key.trim() == name);
+    Some(matching.next()?.1.trim().to_owned())
 }
 
-/// The files of a folder by name, each with its text.
-fn texts(dir: &str) -> Map<String, Value> {
+/// Returns the text of each readable file in `dir`, by file name.
+fn texts/*>read_dir_files*/(dir: &str) -> Map<String, Value> {
     let names = names(dir).into_iter();
-    let each = names.filter_map(|name| {
+    let files = names.filter_map(|name| {
         let value = text(Path::new(dir).join(&name))?;
         Some((name, Value::from(value)))
     });
-    each.collect()
+    files.collect()
 }
 
-fn names(dir: impl AsRef<Path>) -> Vec<String> {
+/// Returns the sorted names of the entries of `dir`, or nothing if it is unreadable.
+fn names/*>list_dir*/(dir: impl AsRef<Path>) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     let mut names: Vec<String> = names.collect();
@@ -70,7 +75,8 @@ fn names(dir: impl AsRef<Path>) -> Vec<String> {
     names
 }
 
-fn kernel() -> Value {
+/// Describes the kernel's version, command line, clock source and CPU mitigations.
+fn kernel/*>describe_kernel*/() -> Value {
     json!({
         "version": text("/proc/version"),
         "command_line": text("/proc/cmdline"),
@@ -80,9 +86,10 @@ fn kernel() -> Value {
     })
 }
 
-fn cpu() -> Value {
+/// Describes the CPU model, frequency scaling, NUMA nodes and interrupt affinity.
+fn cpu/*>describe_cpu*/() -> Value {
     let info = text("/proc/cpuinfo").unwrap_or_default();
-    let first = Path::new("/sys/devices/system/cpu/cpu0/cpufreq");
+    let cpufreq_dir = Path::new("/sys/devices/system/cpu/cpu0/cpufreq");
     let nodes = names("/sys/devices/system/node");
     let nodes = nodes.iter().filter(|name| {
         let number = name.strip_prefix("node").unwrap_or_default();
@@ -100,8 +107,8 @@ fn cpu() -> Value {
         "online": text("/sys/devices/system/cpu/online"),
         "isolated": text("/sys/devices/system/cpu/isolated"),
         "allowed": field(&text("/proc/self/status").unwrap_or_default(), "Cpus_allowed_list"),
-        "governor": text(first.join("scaling_governor")),
-        "khz_max": text(first.join("scaling_max_freq")),
+        "governor": text(cpufreq_dir.join("scaling_governor")),
+        "khz_max": text(cpufreq_dir.join("scaling_max_freq")),
         "no_turbo": text("/sys/devices/system/cpu/intel_pstate/no_turbo"),
         "boost": text("/sys/devices/system/cpu/cpufreq/boost"),
         "smt_active": text("/sys/devices/system/cpu/smt/active"),
@@ -111,8 +118,8 @@ fn cpu() -> Value {
     })
 }
 
-/// Which interrupt goes to which CPUs.
-fn interrupts() -> Map<String, Value> {
+/// Returns the CPUs that may handle each interrupt, keyed by its number and name.
+fn interrupts/*>interrupt_affinities*/() -> Map<String, Value> {
     let table = text("/proc/interrupts").unwrap_or_default();
     let lines = table.lines().skip(1).take(INTERRUPTS_MAX);
     let numbered = lines.filter_map(|line| {
@@ -125,7 +132,8 @@ fn interrupts() -> Map<String, Value> {
     numbered.collect()
 }
 
-fn memory() -> Value {
+/// Describes the memory's size, huge pages, and the settings for swapping and write-back.
+fn memory/*>describe_memory*/() -> Value {
     let info = text("/proc/meminfo").unwrap_or_default();
     json!({
         "total": field(&info, "MemTotal"),
@@ -137,43 +145,44 @@ fn memory() -> Value {
     })
 }
 
-fn network() -> Map<String, Value> {
+/// Describes each network interface, keyed by its name.
+fn network/*>describe_network*/() -> Map<String, Value> {
     let devices = names("/sys/class/net").into_iter();
-    let each = devices.map(|device| {
-        let folder = Path::new("/sys/class/net").join(&device);
-        let driver = fs::read_link(folder.join("device/driver")).ok();
+    let descriptions = devices.map(|device| {
+        let sysfs_dir = Path::new("/sys/class/net").join(&device);
+        let driver = fs::read_link(sysfs_dir.join("device/driver")).ok();
         let driver = driver.and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
-        let facts = json!({
+        let description = json!({
             "driver": driver,
-            "speed_mbit": text(folder.join("speed")),
-            "mtu": text(folder.join("mtu")),
-            "state": text(folder.join("operstate")),
-            "receive_queues": names(folder.join("queues")).iter().filter(|n| n.starts_with("rx")).count(),
+            "speed_mbit": text(sysfs_dir.join("speed")),
+            "mtu": text(sysfs_dir.join("mtu")),
+            "state": text(sysfs_dir.join("operstate")),
+            "receive_queues": names(sysfs_dir.join("queues")).iter().filter(|n| n.starts_with("rx")).count(),
             "offloads": output("ethtool", &["-k", &device]),
         });
-        (device, facts)
+        (device, description)
     });
-    each.collect()
+    descriptions.collect()
 }
 
-/// What a program prints, if there is such a program and it succeeds.
-fn output(program: &str, arguments: &[&str]) -> Option<String> {
+/// Runs `program` and returns its standard output, or `None` if it is missing or fails.
+fn output/*>command_output*/(program: &str, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new(program);
     command.args(arguments).stderr(Stdio::null());
-    let output = command.output().ok().filter(|done| done.status.success())?;
+    let output = command.output().ok().filter(|finished| finished.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-fn disk(dir: &Path) -> Value {
+/// Describes the file system and device that hold `dir`, and measures their flush latency.
+fn disk/*>describe_disk*/(dir: &Path) -> Value {
     let mount = mount(dir);
     let device = mount.as_ref().map(|mount| block_device(&mount.device));
     let setting = |name: &str| text(device.as_ref()?.join("queue").join(name));
     let flush = Disk::prewrite(dir).ok().and_then(|disk| {
-        let mut all = times();
-        disk.flushes(FLUSH_BYTES, FLUSHES, &mut all).ok()?;
-        // Two hundred tell a median and, roughly, a tail.
-        let micros = |part: f64| all.value_at_quantile(part) as f64 / 1e3;
-        Some(json!({ "samples": all.len(), "p50": micros(0.5), "p99": micros(0.99) }))
+        let mut latencies = times();
+        disk.flushes(FLUSH_BYTES, FLUSHES, &mut latencies).ok()?;
+        let micros = |quantile: f64| latencies.value_at_quantile(quantile) as f64 / 1e3;
+        Some(json!({ "samples": latencies.len(), "p50": micros(0.5), "p99": micros(0.99) }))
     });
     json!({
         "folder": dir.canonicalize().unwrap_or_else(|_| dir.to_owned()).display().to_string(),
@@ -190,45 +199,53 @@ fn disk(dir: &Path) -> Value {
     })
 }
 
-/// The folder of a device in sysfs; of its disk, if it is a partition.
-fn block_device(number: &str) -> PathBuf {
-    let folder = PathBuf::from(format!("/sys/dev/block/{number}"));
-    let whole = folder.canonicalize().unwrap_or_else(|_| folder.clone());
-    match (whole.join("partition").exists(), whole.parent()) {
+/// Returns the sysfs directory of the device with this `major:minor` number. For a partition,
+/// returns that of its disk.
+fn block_device/*>block_device_dir*/(number: &str) -> PathBuf {
+    let sysfs_dir = PathBuf::from(format!("/sys/dev/block/{number}"));
+    let resolved = sysfs_dir.canonicalize().unwrap_or_else(|_| sysfs_dir.clone());
+    match (resolved.join("partition").exists(), resolved.parent()) {
         (true, Some(disk)) => disk.to_owned(),
-        _ => folder,
+        _ => sysfs_dir,
     }
 }
 
-struct Mount {
+/// A mounted file system, as listed in /proc/self/mountinfo.
+struct Mount/*>MountInfo*/ {
+    /// The device number, as `major:minor`.
     device: String,
-    kind: String,
+    /// The type of the file system, such as `ext4`.
+    kind/*>file_system*/: String,
+    /// The mounted device, such as `/dev/sda1`.
     source: String,
+    /// The options of the mount and of its superblock, separated by commas.
     options: String,
 }
 
-/// The mount that holds a folder: of those above it, the deepest and last one.
-fn mount(dir: &Path) -> Option<Mount> {
+/// Returns the mount that holds `dir`: the deepest one above it, and the last listed among equals.
+fn mount/*>find_mount*/(dir: &Path) -> Option<Mount> {
     let dir = dir.canonicalize().ok()?;
     let table = text("/proc/self/mountinfo")?;
     let mounts = table.lines().filter_map(|line| {
-        let (place, source) = line.split_once(" - ")?;
-        let place: Vec<&str> = place.split(' ').collect();
-        let source: Vec<&str> = source.split(' ').collect();
-        let point = Path::new(*place.get(4)?).to_owned();
+        // A line reads `id parent major:minor root mount-point options … - type source options`.
+        let (mount_fields, fs_fields) = line.split_once(" - ")?;
+        let mount_fields: Vec<&str> = mount_fields.split(' ').collect();
+        let fs_fields: Vec<&str> = fs_fields.split(' ').collect();
+        let mount_point = Path::new(*mount_fields.get(4)?).to_owned();
         let mount = Mount {
-            device: (*place.get(2)?).to_owned(),
-            kind: (*source.first()?).to_owned(),
-            source: (*source.get(1)?).to_owned(),
-            options: format!("{},{}", place.get(5)?, source.get(2)?),
+            device: (*mount_fields.get(2)?).to_owned(),
+            kind: (*fs_fields.first()?).to_owned(),
+            source: (*fs_fields.get(1)?).to_owned(),
+            options: format!("{},{}", mount_fields.get(5)?, fs_fields.get(2)?),
         };
-        dir.starts_with(&point).then_some((point, mount))
+        dir.starts_with(&mount_point).then_some((mount_point, mount))
     });
-    let deepest = mounts.max_by_key(|(point, _)| point.components().count());
+    let deepest = mounts.max_by_key(|(mount_point, _)| mount_point.components().count());
     deepest.map(|(_, mount)| mount)
 }
 
-fn virtual_machine() -> Value {
+/// Describes the hypervisor and the machine's vendor.
+fn virtual_machine/*>describe_virtual_machine*/() -> Value {
     let info = text("/proc/cpuinfo").unwrap_or_default();
     let flags = field(&info, "flags").unwrap_or_default();
     json!({
@@ -239,28 +256,32 @@ fn virtual_machine() -> Value {
     })
 }
 
-/// Time that the hypervisor gave to others, over all CPUs since boot, in hundredths of a second.
+/// Returns the CPU time that the hypervisor gave to other guests, summed over all CPUs since boot,
+/// in hundredths of a second.
 fn steal_ticks() -> Option<u64> {
     let stat = text("/proc/stat")?;
+    // The first line is `cpu`, followed by counters. Steal time is the eighth.
     stat.lines().next()?.split_whitespace().nth(8)?.parse().ok()
 }
 
-fn container() -> Value {
+/// Describes the cgroup of this process and its limits.
+fn container/*>describe_container*/() -> Value {
     let group = text("/proc/self/cgroup").unwrap_or_default();
+    // `0::` marks the entry of cgroup v2.
     let path = group.lines().find_map(|line| line.strip_prefix("0::"));
     let path = path.unwrap_or("/").trim_start_matches('/');
-    let folder = Path::new("/sys/fs/cgroup").join(path);
+    let sysfs_dir = Path::new("/sys/fs/cgroup").join(path);
     json!({
         "group": group,
-        "cpu_max": text(folder.join("cpu.max")),
-        "memory_max": text(folder.join("memory.max")),
-        "cpus": text(folder.join("cpuset.cpus.effective")),
-        "io_max": text(folder.join("io.max")),
+        "cpu_max": text(sysfs_dir.join("cpu.max")),
+        "memory_max": text(sysfs_dir.join("memory.max")),
+        "cpus": text(sysfs_dir.join("cpuset.cpus.effective")),
+        "io_max": text(sysfs_dir.join("io.max")),
     })
 }
 
-/// The benchmark itself, and the repository that it was started in.
-fn program() -> Value {
+/// Describes the running executable, and the git repository of the working directory.
+fn program/*>describe_program*/() -> Value {
     let bytes = fs::read("/proc/self/exe").unwrap_or_default();
     let changed = output("git", &["status", "--porcelain"]);
     json!({
@@ -273,21 +294,22 @@ fn program() -> Value {
     })
 }
 
-/// How late an idle thread wakes: nothing that is measured on this host is better than that.
-fn hiccups() -> Option<Summary> {
-    // Its own thread, so that the caller's timers stay as they are.
-    let measured = std::thread::spawn(|| {
+/// Measures how late an idle thread wakes up. No latency measured on this host is better than this
+/// delay.
+fn hiccups/*>measure_hiccups*/() -> Option<Summary> {
+    // Use a separate thread, so that the caller's timer slack stays unchanged.
+    let thread = std::thread::spawn(|| {
         clock::sharpen_timers();
-        let mut all = times();
-        let mut next = clock::now();
+        let mut delays = times();
+        let mut deadline = clock::now();
         for _ in 0..HICCUPS {
-            next = next + HICCUP_GAP;
-            clock::sleep_until(next);
-            histogram::record(&mut all, clock::now().since(next));
+            deadline = deadline + HICCUP_GAP;
+            clock::sleep_until(deadline);
+            histogram::record(&mut delays, clock::now().since(deadline));
         }
-        Summary::of(&all)
+        Summary::of(&delays)
     });
-    measured.join().ok().flatten()
+    thread.join().ok().flatten()
 }
 
 #[cfg(test)]
@@ -295,9 +317,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_linux_host_says_the_most() {
+    fn a_linux_host_says_the_most/*>a_linux_host_provides_the_main_values*/() {
         let environment = environment(Path::new(env!("CARGO_MANIFEST_DIR")));
-        let said = |pointer: &str| {
+        let assert_present = |pointer: &str| {
             let value = environment.pointer(pointer);
             assert!(value.is_some_and(|value| !value.is_null()), "{pointer}");
         };
@@ -314,7 +336,7 @@ mod tests {
             "/load/steal_ticks",
             "/hiccup_us/p50",
         ] {
-            said(pointer);
+            assert_present(pointer);
         }
         assert_eq!(environment["program"]["debug_assertions"], true);
     }

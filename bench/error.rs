@@ -1,29 +1,30 @@
-//! The one error of this crate.
+//! The error type of this crate.
 
 use std::fmt;
 use std::io;
 
 use corelog_connect::{ConnectError, Mismatch};
 
-/// What callers branch on.
+/// The category of a benchmark error, which callers branch on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum Kind/*>ErrorKind*/ {
     /// The settings contradict each other or the topic.
     Usage,
-    /// No broker could be reached, or one went away.
+    /// No broker could be reached, or a connection broke or timed out.
     Unreachable,
-    /// The broker refused.
+    /// The broker rejected a request or a login.
     Refused,
-    /// The broker sent what is not its protocol.
+    /// The broker sent data that violates the protocol.
     Protocol,
-    /// A file, socket or thread of this host.
+    /// An operation on a local file, socket or thread failed.
     Io,
 }
 
-/// What went wrong, and where.
+/// A failure of the benchmark, with its category, context and cause.
 #[derive(Debug)]
 pub struct Error {
     pub kind: Kind,
+    /// The operation that failed, or the whole message if there is no underlying error.
     pub context: String,
     /// How the security settings don't fit the listener, if that is the cause.
     pub mismatch: Option<Mismatch>,
@@ -40,18 +41,21 @@ impl Error {
         }
     }
 
-    fn of_client(kind: Kind, mismatch: Option<Mismatch>, context: String) -> Self {
+    /// Wraps the error of a client library. A security `mismatch` overrides `kind` with `Refused`.
+    fn of_client/*>from_client*/(kind: Kind, mismatch: Option<Mismatch>, context: String) -> Self {
         Self {
             mismatch,
             ..Self::new(mismatch.map_or(kind, |_| Kind::Refused), context)
         }
     }
 
+    /// Creates an error for settings that can't be used.
     pub(crate) fn usage(context: impl Into<String>) -> Self {
         Self::new(Kind::Usage, context)
     }
 
-    pub(crate) fn with(
+    /// Creates an error that was caused by `source`.
+    pub(crate) fn with/*>with_source*/(
         kind: Kind,
         context: impl Into<String>,
         source: impl std::error::Error + Send + Sync + 'static,
@@ -64,7 +68,8 @@ impl Error {
         }
     }
 
-    /// Says of an error of this host what was being done, as a verb phrase.
+    /// Returns a function for `map_err` that wraps a local I/O error. `context` names the
+    /// operation, as a verb phrase.
     pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::with(Kind::Io, context, error)
     }
@@ -124,7 +129,7 @@ impl From<ConnectError> for Error {
 
 impl From<corelog_wire::Error> for Error {
     fn from(error: corelog_wire::Error) -> Self {
-        Self::with(Kind::Protocol, "read what the broker sent", error)
+        Self::with(Kind::Protocol, "decode the broker's response", error)
     }
 }
 

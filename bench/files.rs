@@ -1,4 +1,5 @@
-//! The folder of a run: histograms in the formats that other tools read, and the result.
+//! Writes the output directory of a run: the result, the report, and histograms in HdrHistogram's
+//! formats.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -13,17 +14,21 @@ use crate::histogram::{self, Sparse, Times};
 use crate::totals::{Interval, Totals};
 use crate::{Error, Outcome, report};
 
-/// Nanoseconds in a millisecond: .hgrm files and the plain column of .hlog files are in
-/// milliseconds, as plotters expect.
-const MILLI: f64 = 1e6;
-/// Steps of a percentile distribution to each halving of what is above.
-const TICKS: u32 = 5;
+/// The divisor for values in .hgrm files and in the plain column of .hlog files. Plotters expect
+/// these in milliseconds.
+const MILLI/*>NANOS_PER_MS*/: f64 = 1e6;
+/// The rows of a percentile distribution for each halving of the distance to 100 %.
+const TICKS/*>TICKS_PER_HALF_DISTANCE*/: u32 = 5;
+/// The sub-buckets per bucket of an HdrHistogram with three significant digits.
+const SUB_BUCKETS: u32 = 2048;
 
-pub(crate) fn make(dir: &Path) -> Result<(), Error> {
-    fs::create_dir_all(dir).map_err(Error::io(format!("make {}", dir.display())))
+/// Creates `dir` and its missing parents.
+pub(crate) fn make/*>create_dir*/(dir: &Path) -> Result<(), Error> {
+    fs::create_dir_all(dir).map_err(Error::io(format!("create {}", dir.display())))
 }
 
-pub(crate) fn write(
+/// Writes result.json, env.json, report.html and each histogram that has samples into `dir`.
+pub(crate) fn write/*>write_run*/(
     dir: &Path,
     outcome: &Outcome,
     totals: &Totals,
@@ -35,41 +40,44 @@ pub(crate) fn write(
     write_text(dir, "report.html", &page)?;
     let published = &totals.published;
     let consumed = &totals.consumed;
-    let all = [
+    let histograms = [
         ("publish", &published.publish),
         ("end_to_end", &consumed.end_to_end),
         ("service", &published.service),
         ("send_lag", &published.lag),
     ];
-    for (name, times) in all {
-        if !times.is_empty() {
+    for (name, latencies) in histograms {
+        if !latencies.is_empty() {
             let file = format!("{name}.hgrm");
-            into(dir, &file, |out| distribution(out, times))?;
+            into(dir, &file, |out| distribution(out, latencies))?;
         }
     }
-    let began = SystemTime::UNIX_EPOCH + Duration::from_millis(outcome.started_ms);
+    let start_time = SystemTime::UNIX_EPOCH + Duration::from_millis(outcome.started_ms);
     if !published.publish.is_empty() {
-        let pick = |interval: &Interval| interval.publish.clone();
-        into(dir, "publish.hlog", |out| log(out, began, totals, pick))?;
+        let select = |interval: &Interval| interval.publish.clone();
+        into(dir, "publish.hlog", |out| log(out, start_time, totals, select))?;
     }
     if !consumed.end_to_end.is_empty() {
-        let pick = |interval: &Interval| interval.end_to_end.clone();
-        into(dir, "end_to_end.hlog", |out| log(out, began, totals, pick))?;
+        let select = |interval: &Interval| interval.end_to_end.clone();
+        into(dir, "end_to_end.hlog", |out| log(out, start_time, totals, select))?;
     }
     Ok(())
 }
 
-pub(crate) fn json(value: &impl serde::Serialize) -> Result<String, Error> {
+/// Returns `value` as indented JSON with a final newline.
+pub(crate) fn json/*>to_json*/(value: &impl serde::Serialize) -> Result<String, Error> {
     let text = serde_json::to_string_pretty(value);
     let text = text.map_err(|error| Error::io("write JSON")(error.into()))?;
     Ok(text + "\n")
 }
 
+/// Creates or overwrites `file` in `dir` with `text`.
 pub(crate) fn write_text(dir: &Path, file: &str, text: &str) -> Result<(), Error> {
     into(dir, file, |out| out.write_all(text.as_bytes()))
 }
 
-fn into(
+/// Creates or overwrites `file` in `dir`, and lets `write` fill it.
+fn into/*>write_file*/(
     dir: &Path,
     file: &str,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
@@ -83,44 +91,45 @@ fn into(
     written.map_err(Error::io(format!("write {}", path.display())))
 }
 
-/// HdrHistogram's interval log, version 2, with nanoseconds in its histograms.
-fn log(
+/// Writes HdrHistogram's interval log (version 2), with the histogram that `select` returns for
+/// each interval. The values are in nanoseconds.
+fn log/*>write_interval_log*/(
     out: &mut BufWriter<File>,
-    began: SystemTime,
+    start_time: SystemTime,
     totals: &Totals,
-    pick: impl Fn(&Interval) -> Sparse,
+    select: impl Fn(&Interval) -> Sparse,
 ) -> io::Result<()> {
     let mut serializer = V2DeflateSerializer::new();
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment("[Histogram log format version 1.3]")
-        .with_start_time(began)
-        .with_base_time(began)
+        .with_start_time(start_time)
+        .with_base_time(start_time)
         .with_max_value_divisor(MILLI)
         .begin_log_with(out, &mut serializer)?;
-    let mut times = histogram::times();
+    let mut latencies = histogram::times();
     for interval in &totals.intervals {
-        pick(interval).fill(&mut times);
-        log.write_histogram(&times, interval.at, interval.time, None)
+        select(interval).fill(&mut latencies);
+        log.write_histogram(&latencies, interval.at, interval.time, None)
             .map_err(|error| io::Error::other(error.to_string()))?;
     }
     Ok(())
 }
 
-/// HdrHistogram's percentile distribution, in milliseconds.
-fn distribution(out: &mut impl Write, times: &Times) -> io::Result<()> {
+/// Writes HdrHistogram's percentile distribution, in milliseconds.
+fn distribution/*>write_distribution*/(out: &mut impl Write, latencies: &Times) -> io::Result<()> {
     writeln!(
         out,
         "{:>12} {:>14} {:>10} {:>14}\n",
         "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
     )?;
     let mut count = 0;
-    for step in times.iter_quantiles(TICKS) {
+    for step in latencies.iter_quantiles(TICKS) {
         count += step.count_since_last_iteration();
         let value = step.value_iterated_to() as f64 / MILLI;
-        let part = step.quantile_iterated_to();
-        write!(out, "{value:>12.6} {part:>14.12} {count:>10}")?;
-        if part < 1.0 {
-            writeln!(out, " {:>14.2}", 1.0 / (1.0 - part))?
+        let quantile = step.quantile_iterated_to();
+        write!(out, "{value:>12.6} {quantile:>14.12} {count:>10}")?;
+        if quantile < 1.0 {
+            writeln!(out, " {:>14.2}", 1.0 / (1.0 - quantile))?
         } else {
             writeln!(out)?
         }
@@ -129,19 +138,19 @@ fn distribution(out: &mut impl Write, times: &Times) -> io::Result<()> {
     writeln!(
         out,
         "#[Mean    = {:>12.6}, StdDeviation   = {:>12.6}]",
-        ms(times.mean()),
-        ms(times.stdev())
+        ms(latencies.mean()),
+        ms(latencies.stdev())
     )?;
     writeln!(
         out,
         "#[Max     = {:>12.6}, Total count    = {:>12}]",
-        ms(times.max() as f64),
-        times.len()
+        ms(latencies.max() as f64),
+        latencies.len()
     )?;
     writeln!(
         out,
         "#[Buckets = {:>12}, SubBuckets     = {:>12}]",
-        times.buckets(),
-        2048
+        latencies.buckets(),
+        SUB_BUCKETS
     )
 }

@@ -1,4 +1,5 @@
-//! `bench floor`: what the machine gives at best, to be measured beside what is compared with it.
+//! `corelog bench floor`: measures the bare disk, loopback and load generator, as a baseline for a
+//! broker's results.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -16,65 +17,80 @@ use crate::{
     Acks, Arrivals, Driver, Error, Load, Mode, Rate, Settings, Stop, Summary, Target, clock,
 };
 
-/// All lines take turns, so that what else the machine does hits each of them.
+/// How often each operation is measured. The operations take turns, so that other load on the
+/// machine affects all of them.
 const ROUNDS: usize = 5;
-const SMALL_BYTES: usize = 4 << 10;
-const LARGE_BYTES: usize = 1 << 20;
-const SMALL_COUNT: usize = 2_500;
-const LARGE_COUNT: usize = 64;
-const READ_COUNT: usize = 512;
-const SEND_COUNT: usize = 512;
-const TRIPS: usize = 2_500;
-const MESSAGE_BYTES: usize = 64;
-const PRODUCED_BYTES: usize = 1024;
+/// The size of a small disk write.
+const SMALL_BYTES/*>SMALL_BLOCK_BYTES*/: usize = 4 << 10;
+/// The size of a large disk write, a disk read, and a block sent over loopback.
+const LARGE_BYTES/*>LARGE_BLOCK_BYTES*/: usize = 1 << 20;
+const SMALL_COUNT/*>SMALL_FLUSHES_PER_ROUND*/: usize = 2_500;
+const LARGE_COUNT/*>LARGE_FLUSHES_PER_ROUND*/: usize = 64;
+const READ_COUNT/*>READS_PER_ROUND*/: usize = 512;
+const SEND_COUNT/*>SENDS_PER_ROUND*/: usize = 512;
+/// The number of loopback echoes, or of Produce requests, that one round times.
+const TRIPS/*>REQUESTS_PER_ROUND*/: usize = 2_500;
+/// The size of the message in a loopback round trip.
+const MESSAGE_BYTES/*>ECHO_BYTES*/: usize = 64;
+/// The size of the value that each Produce request carries.
+const PRODUCED_BYTES/*>RECORD_VALUE_BYTES*/: usize = 1024;
 
-/// The machine's best, and what the generator adds.
+/// The result of `corelog bench floor`: the speed of the bare machine and of the load generator.
 #[derive(Debug, Serialize)]
-pub struct Floor {
+pub struct Floor/*>Baseline*/ {
+    /// One entry per measured operation.
     pub lines: Vec<FloorLine>,
 }
 
-/// One thing done again and again, one at a time.
+/// The latency and throughput of one basic operation, such as a disk flush, repeated back to back.
 #[derive(Debug, Serialize)]
-pub struct FloorLine {
-    pub what: &'static str,
+pub struct FloorLine/*>OperationBaseline*/ {
+    /// The operation, such as `write and flush 4 KiB`.
+    #[serde(rename = "what")]
+    pub what/*>name*/: &'static str,
+    /// The latency of one operation.
     pub time_us: Summary,
+    /// Operations per second.
     pub per_s: f64,
     pub bytes_per_s: f64,
 }
 
-struct Line {
-    what: &'static str,
+/// The measurements of one operation, accumulated over all rounds.
+struct Line/*>OperationSamples*/ {
+    what/*>name*/: &'static str,
+    /// The bytes that one operation transfers.
     bytes: usize,
-    times: Times,
-    all: Duration,
+    times/*>latencies*/: Times,
+    /// The wall time of all repetitions together.
+    all/*>elapsed*/: Duration,
 }
 
-/// Measures for some seconds. `dir` is a folder on the broker's disk.
+/// Measures the disk, the loopback interface and the load generator, which takes some seconds.
+/// `dir` is a directory on the broker's disk.
 ///
 /// # Errors
-/// `Io` for a folder without direct I/O, or if loopback fails.
-pub fn floor(dir: &Path, stop: &Stop) -> Result<Floor, Error> {
+/// `Io` if `dir` doesn't support direct I/O, or if loopback fails.
+pub fn floor/*>measure_baseline*/(dir: &Path, stop: &Stop) -> Result<Floor, Error> {
     clock::sharpen_timers();
-    let line = |what, bytes| Line {
-        what,
+    let samples = |name, bytes| Line {
+        what: name,
         bytes,
         times: times(),
         all: Duration::ZERO,
     };
-    let mut small = line("write and flush 4 KiB", SMALL_BYTES);
-    let mut large = line("write and flush 1 MiB", LARGE_BYTES);
-    let mut trips = line("loopback round trip of 64 B", MESSAGE_BYTES);
-    let mut kafka = line(
+    let mut small = samples("write and flush 4 KiB", SMALL_BYTES);
+    let mut large = samples("write and flush 1 MiB", LARGE_BYTES);
+    let mut trips = samples("loopback round trip of 64 B", MESSAGE_BYTES);
+    let mut kafka = samples(
         "produce 1 KiB to a broker that does nothing",
         PRODUCED_BYTES,
     );
-    let mut native = line(
+    let mut native = samples(
         "produce 1 KiB to one, in the native protocol",
         PRODUCED_BYTES,
     );
-    let mut reads = line("read 1 MiB directly, 4 at a time", LARGE_BYTES);
-    let mut stream = line("send 1 MiB over loopback", LARGE_BYTES);
+    let mut reads = samples("read 1 MiB directly, 4 at a time", LARGE_BYTES);
+    let mut stream = samples("send 1 MiB over loopback", LARGE_BYTES);
     let disk = Disk::prewrite(dir)?;
     for _ in 0..ROUNDS {
         if stop.is_requested() {
@@ -88,13 +104,14 @@ pub fn floor(dir: &Path, stop: &Stop) -> Result<Floor, Error> {
         stream.all += send_on(&mut stream.times)?;
         reads.all += disk.reads(READ_COUNT, &mut reads.times)?;
     }
-    let lines = [small, large, trips, kafka, native, stream, reads];
+    let operations = [small, large, trips, kafka, native, stream, reads];
     Ok(Floor {
-        lines: lines.iter().filter_map(Line::summary).collect(),
+        lines: operations.iter().filter_map(Line::summary).collect(),
     })
 }
 
 impl Line {
+    /// Returns the operation's latency and throughput, or `None` if it has no samples.
     fn summary(&self) -> Option<FloorLine> {
         let per_s = self.times.len() as f64 / self.all.as_secs_f64().max(1e-9);
         Some(FloorLine {
@@ -106,11 +123,12 @@ impl Line {
     }
 }
 
-fn round_trips(times: &mut Times) -> Result<Duration, Error> {
-    let failed = || Error::io("echo over loopback");
-    let listener = TcpListener::bind("127.0.0.1:0").map_err(failed())?;
-    let address = listener.local_addr().map_err(failed())?;
-    // It ends when the stream does.
+/// Echoes small messages over loopback, records each round trip, and returns the total time.
+fn round_trips/*>time_round_trips*/(latencies: &mut Times) -> Result<Duration, Error> {
+    let io_error = || Error::io("echo over loopback");
+    let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error())?;
+    let address = listener.local_addr().map_err(io_error())?;
+    // The echo thread ends when the stream is closed.
     std::thread::spawn(move || -> std::io::Result<()> {
         let (mut peer, _) = listener.accept()?;
         peer.set_nodelay(true)?;
@@ -120,58 +138,62 @@ fn round_trips(times: &mut Times) -> Result<Duration, Error> {
             peer.write_all(&message)?;
         }
     });
-    let mut stream = TcpStream::connect(address).map_err(failed())?;
-    stream.set_nodelay(true).map_err(failed())?;
+    let mut stream = TcpStream::connect(address).map_err(io_error())?;
+    stream.set_nodelay(true).map_err(io_error())?;
     let mut message = [7; MESSAGE_BYTES];
     let begin = clock::now();
     for _ in 0..TRIPS {
         let start = clock::now();
-        stream.write_all(&message).map_err(failed())?;
-        stream.read_exact(&mut message).map_err(failed())?;
-        histogram::record(times, clock::now().since(start));
+        stream.write_all(&message).map_err(io_error())?;
+        stream.read_exact(&mut message).map_err(io_error())?;
+        histogram::record(latencies, clock::now().since(start));
     }
     Ok(clock::now().since(begin))
 }
 
-/// One stream, which somebody else reads and forgets.
-fn send_on(times: &mut Times) -> Result<Duration, Error> {
-    let failed = || Error::io("send over loopback");
-    let listener = TcpListener::bind("127.0.0.1:0").map_err(failed())?;
-    let address = listener.local_addr().map_err(failed())?;
+/// Sends large blocks over loopback to a thread that discards them. Records the latency of each
+/// write, and returns the total time.
+fn send_on/*>time_loopback_sends*/(latencies: &mut Times) -> Result<Duration, Error> {
+    let io_error = || Error::io("send over loopback");
+    let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error())?;
+    let address = listener.local_addr().map_err(io_error())?;
     let reader = std::thread::spawn(move || -> std::io::Result<()> {
         let (mut peer, _) = listener.accept()?;
         let mut block = vec![0; LARGE_BYTES];
         while peer.read(&mut block)? > 0 {}
         Ok(())
     });
-    let mut stream = TcpStream::connect(address).map_err(failed())?;
+    let mut stream = TcpStream::connect(address).map_err(io_error())?;
     let block = vec![7; LARGE_BYTES];
     let begin = clock::now();
     for _ in 0..SEND_COUNT {
         let start = clock::now();
-        stream.write_all(&block).map_err(failed())?;
-        histogram::record(times, clock::now().since(start));
+        stream.write_all(&block).map_err(io_error())?;
+        histogram::record(latencies, clock::now().since(start));
     }
     drop(stream);
     let read = reader.join().expect("the reader panicked");
-    read.map_err(failed())?;
+    read.map_err(io_error())?;
     Ok(clock::now().since(begin))
 }
 
-/// The way of a run, but for its schedule: one request in flight, on blocking sockets.
-fn produce(driver: Driver, times: &mut Times) -> Result<Duration, Error> {
+/// Produces to a fake broker, records each latency, and returns the total time.
+///
+/// The requests take the same path as in a run, but without a schedule: one is in flight at a time,
+/// on a blocking socket.
+fn produce/*>time_produce_requests*/(driver: Driver, latencies: &mut Times) -> Result<Duration, Error> {
     let sink = Sink::start(None)?;
     let settings = settings(driver, sink.address());
     let layout = Layout::open(&settings)?;
-    let mut lanes = layout.lanes(&settings, 1)?;
-    let Some(lane) = lanes.first_mut() else {
+    let mut codecs = layout.lanes(&settings, 1)?;
+    let Some(codec) = codecs.first_mut() else {
         return Ok(Duration::ZERO);
     };
-    let (mut socket, _) = lane.connect(&settings.target.security)?;
+    let (mut socket, _) = codec.connect(&settings.target.security)?;
     let begin = clock::now();
     for _ in 0..TRIPS {
         let start = clock::now();
-        lane.send(&mut socket, start)?;
+        codec.send(&mut socket, start)?;
         socket.flush()?;
         let frame = loop {
             if let Some(frame) = socket.frame()? {
@@ -179,13 +201,14 @@ fn produce(driver: Driver, times: &mut Times) -> Result<Duration, Error> {
             }
             socket.fill()?;
         };
-        lane.answer(&mut socket, frame)?;
-        histogram::record(times, clock::now().since(start));
+        codec.answer(&mut socket, frame)?;
+        histogram::record(latencies, clock::now().since(start));
     }
     Ok(clock::now().since(begin))
 }
 
-fn settings(driver: Driver, address: String) -> Settings {
+/// Returns settings that produce single records to one partition of the broker at `address`.
+fn settings/*>baseline_settings*/(driver: Driver, address: String) -> Settings {
     Settings {
         target: Target {
             driver,
@@ -223,7 +246,7 @@ mod tests {
 
     #[test]
     fn every_line_is_measured() {
-        // Not where temporary files are: memory has no direct I/O.
+        // The default temporary directory may be in memory, which has no direct I/O.
         let dir = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
         let floor = floor(dir.path(), &Stop::default()).unwrap();
         assert_eq!(floor.lines.len(), 7);

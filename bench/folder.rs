@@ -1,4 +1,4 @@
-//! Reading what runs have left.
+//! Reads the output directories of earlier runs.
 
 use std::fs;
 use std::io::Cursor;
@@ -14,28 +14,31 @@ use crate::histogram::{Sparse, Times};
 use crate::outcome::FORMAT;
 use crate::{Error, Kind};
 
-/// Runs of one side of a comparison.
+/// The maximum number of runs that are read for one side of a comparison.
 const RUNS_MAX: usize = 1000;
 
-/// One run's folder.
+/// The results of one run, read from its output directory.
 #[derive(Clone, Debug)]
-pub(crate) struct Folder {
+pub(crate) struct Folder/*>StoredRun*/ {
+    /// The content of result.json.
     pub result: Value,
+    /// The publish latencies, as one histogram per interval.
     pub publish: Vec<Sparse>,
+    /// The end-to-end latencies, as one histogram per interval.
     pub end_to_end: Vec<Sparse>,
 }
 
 impl Folder {
-    /// The run of a folder, or the runs of the folders in it.
+    /// Reads the run in `dir` or, if it has no result.json, the runs in its subdirectories.
     ///
     /// # Errors
-    /// `Usage` if there is none, or of a newer format; `Io`.
-    pub(crate) fn all(dir: &Path) -> Result<Vec<Self>, Error> {
+    /// `Usage` if there is no run, or one has a newer format. `Io` if a file can't be read.
+    pub(crate) fn all/*>read_all*/(dir: &Path) -> Result<Vec<Self>, Error> {
         if dir.join("result.json").exists() {
             return Ok(vec![Self::read(dir)?]);
         }
         let entries =
-            fs::read_dir(dir).map_err(Error::io(format!("look into {}", dir.display())))?;
+            fs::read_dir(dir).map_err(Error::io(format!("list {}", dir.display())))?;
         let mut dirs: Vec<PathBuf> = entries
             .filter_map(|entry| Some(entry.ok()?.path()))
             .filter(|dir| dir.join("result.json").exists())
@@ -43,21 +46,22 @@ impl Folder {
             .collect();
         dirs.sort();
         if dirs.is_empty() {
-            let why = format!("{} holds no run: no result.json", dir.display());
-            return Err(Error::usage(why));
+            let message = format!("{} holds no run: no result.json", dir.display());
+            return Err(Error::usage(message));
         }
         dirs.iter().map(|dir| Self::read(dir)).collect()
     }
 
+    /// Reads result.json and the interval logs in `dir`.
     fn read(dir: &Path) -> Result<Self, Error> {
         let path = dir.join("result.json");
         let text = fs::read(&path).map_err(Error::io(format!("read {}", path.display())))?;
-        let wrong = |why: &str| Error::usage(format!("{}: {why}", path.display()));
-        let result: Value = serde_json::from_slice(&text).map_err(|_| wrong("not JSON"))?;
+        let invalid = |reason: &str| Error::usage(format!("{}: {reason}", path.display()));
+        let result: Value = serde_json::from_slice(&text).map_err(|_| invalid("not JSON"))?;
         match result["format"].as_u64() {
             Some(format) if format <= u64::from(FORMAT) => {}
-            Some(_) => return Err(wrong("written by a newer version")),
-            None => return Err(wrong("not the result of a run")),
+            Some(_) => return Err(invalid("written by a newer version")),
+            None => return Err(invalid("not the result of a run")),
         }
         Ok(Self {
             publish: intervals(&dir.join("publish.hlog"))?,
@@ -66,41 +70,41 @@ impl Folder {
         })
     }
 
-    /// When it began, in milliseconds since 1970.
+    /// Returns when the measurement began, in milliseconds since the Unix epoch.
     pub(crate) fn started_ms(&self) -> u64 {
         self.result["started_ms"].as_u64().unwrap_or(0)
     }
 
-    /// Why it is not valid; empty if it is.
-    pub(crate) fn reasons(&self) -> Vec<String> {
+    /// Returns the reasons why the run is invalid, or nothing if it is valid.
+    pub(crate) fn reasons/*>invalid_reasons*/(&self) -> Vec<String> {
         if self.result["valid"] == true {
             return Vec::new();
         }
         let reasons = self.result["reasons"].as_array().into_iter().flatten();
         reasons
-            .map(|why| why.as_str().unwrap_or("not said").to_owned())
+            .map(|reason| reason.as_str().unwrap_or("unknown reason").to_owned())
             .collect()
     }
 }
 
-/// The histograms of an interval log; none if there is no such file.
-fn intervals(path: &Path) -> Result<Vec<Sparse>, Error> {
+/// Reads the histograms of an .hlog file. A missing file counts as empty.
+fn intervals/*>read_interval_log*/(path: &Path) -> Result<Vec<Sparse>, Error> {
     if !path.exists() {
         return Ok(Vec::new());
     }
     let bytes = fs::read(path).map_err(Error::io(format!("read {}", path.display())))?;
-    let wrong = || Error::new(Kind::Usage, format!("{} is corrupt", path.display()));
-    let mut all = Vec::new();
+    let corrupt = || Error::new(Kind::Usage, format!("{} is corrupt", path.display()));
+    let mut histograms = Vec::new();
     for entry in IntervalLogIterator::new(&bytes) {
-        if let LogEntry::Interval(interval) = entry.map_err(|_| wrong())? {
-            let packed = STANDARD
+        if let LogEntry::Interval(interval) = entry.map_err(|_| corrupt())? {
+            let encoded = STANDARD
                 .decode(interval.encoded_histogram())
-                .map_err(|_| wrong())?;
-            let times: Times = Deserializer::new()
-                .deserialize(&mut Cursor::new(packed))
-                .map_err(|_| wrong())?;
-            all.push(Sparse::of(&times));
+                .map_err(|_| corrupt())?;
+            let latencies: Times = Deserializer::new()
+                .deserialize(&mut Cursor::new(encoded))
+                .map_err(|_| corrupt())?;
+            histograms.push(Sparse::of(&latencies));
         }
     }
-    Ok(all)
+    Ok(histograms)
 }

@@ -1,48 +1,52 @@
-//! Histograms of nanoseconds: three digits, up to a minute.
+//! Latency histograms in nanoseconds, with three significant digits and a range of one minute.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// Longer times are counted as this.
-pub(crate) const NANOS_MAX: u64 = 60_000_000_000;
+/// The upper bound of a histogram. Longer latencies are recorded as this value.
+pub(crate) const NANOS_MAX/*>LATENCY_NS_MAX*/: u64 = 60_000_000_000;
+const SIGNIFICANT_DIGITS: u8 = 3;
 
-pub(crate) type Times = Histogram<u64>;
+/// A histogram of durations in nanoseconds.
+pub(crate) type Times/*>LatencyHistogram*/ = Histogram<u64>;
 
-/// 216 KiB, made once and then used again and again.
-pub(crate) fn times() -> Times {
-    Histogram::new_with_bounds(1, NANOS_MAX, 3).expect("the bounds are sound")
+/// Returns an empty latency histogram. It takes 216 KiB, so callers reset and reuse it.
+pub(crate) fn times/*>new_histogram*/() -> Times {
+    Histogram::new_with_bounds(1, NANOS_MAX, SIGNIFICANT_DIGITS).expect("the bounds are valid")
 }
 
-pub(crate) fn record(times: &mut Times, time: Duration) {
-    let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    times.saturating_record(nanos);
+/// Adds one sample, clamped to the histogram's range.
+pub(crate) fn record(histogram: &mut Times, latency: Duration) {
+    let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
+    histogram.saturating_record(nanos);
 }
 
-/// Adds one of our histograms, all of which have the same bounds.
+/// Adds the samples of `from` to `to`. Both must have been created by [`times`].
 pub(crate) fn add(to: &mut Times, from: &Times) {
     to.add(from).expect("the bounds are the same");
 }
 
-/// What a histogram holds, in few bytes.
+/// A compact copy of a histogram: each recorded value in nanoseconds, with its count.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Sparse(pub(crate) Vec<(u64, u64)>);
+pub(crate) struct Sparse/*>SparseHistogram*/(pub(crate) Vec<(u64, u64)>);
 
 impl Sparse {
-    pub(crate) fn of(times: &Times) -> Self {
-        let each = times.iter_recorded();
+    pub(crate) fn of/*>from_histogram*/(histogram: &Times) -> Self {
+        let steps = histogram.iter_recorded();
         Self(
-            each.map(|step| (step.value_iterated_to(), step.count_at_value()))
+            steps.map(|step| (step.value_iterated_to(), step.count_at_value()))
                 .collect(),
         )
     }
 
-    pub(crate) fn fill(&self, times: &mut Times) {
-        times.reset();
+    /// Replaces the content of `histogram` with these samples.
+    pub(crate) fn fill/*>expand_into*/(&self, histogram: &mut Times) {
+        histogram.reset();
         for (value, count) in &self.0 {
-            times
+            histogram
                 .record_n(*value, *count)
-                .expect("the value came from such a histogram");
+                .expect("the value came from a histogram with the same bounds");
         }
     }
 }
@@ -52,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sparse_ones_are_the_same() {
+    fn sparse_ones_are_the_same/*>a_sparse_histogram_round_trips*/() {
         let mut before = times();
         for nanos in [0, 1, 999, 1_234_567, 59_000_000_000, 70_000_000_000] {
             record(&mut before, Duration::from_nanos(nanos));

@@ -1,6 +1,7 @@
-//! For `corelog tune --measure`: the three waits of a request that a host's settings decide.
+//! `corelog tune --measure`: the three latencies of a request that depend on the host's settings.
 //!
-//! Unlike `floor`, it pauses between samples. A CPU that never idles shows neither its governor nor its idle states.
+//! Unlike `corelog bench floor`, this pauses between samples. A CPU that never idles shows the
+//! effect of neither its governor nor its idle states.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -13,84 +14,94 @@ use crate::disk::Disk;
 use crate::histogram::{self, Times, times};
 use crate::{Error, Summary, clock};
 
-/// Enough for the 90th percentile.
+/// The number of samples per latency, enough for the 90th percentile.
 const SAMPLES: usize = 1_000;
-/// The kernel takes a deep idle state only if it expects a pause of some hundred microseconds.
+/// The sleep before each sample. The kernel enters a deep idle state only if it expects a pause of
+/// some hundred microseconds.
 const PAUSE: Duration = Duration::from_millis(1);
+/// The size of the write before each timed flush.
 const FLUSH_BYTES: usize = 4 << 10;
-/// Enough for a median. A slow disk gets fewer rounds.
+/// The flushes between two checks of the time limit. One round is enough for a median.
 const FLUSHES_PER_ROUND: usize = 200;
+/// The time after which no further round of flushes starts, so a slow disk gets fewer samples.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
-const MESSAGE_BYTES: usize = 64;
+/// The size of the message in a loopback round trip.
+const MESSAGE_BYTES/*>ECHO_BYTES*/: usize = 64;
 
-/// One kind of wait.
+/// The measured latency of one operation on this host: a wake-up, a round trip or a flush.
 #[derive(Debug, Serialize)]
-pub struct Latency {
-    pub what: &'static str,
+pub struct Latency/*>HostLatency*/ {
+    /// The operation, such as `write and flush 4 KiB`.
+    #[serde(rename = "what")]
+    pub what/*>name*/: &'static str,
     pub time_us: Summary,
 }
 
-/// Measures for about three seconds, on the first and the last of `cpus` if this process may use them. `dir` is a
-/// folder on the broker's disk.
+/// Measures timer wake-ups, loopback round trips and disk flushes, for about three seconds.
+///
+/// Uses the first and the last of `cpus`, if this process may run there. `dir` is a directory on
+/// the broker's disk.
 ///
 /// # Errors
-/// `Io` for a folder that can't be written directly, or if loopback fails.
-pub fn latencies(dir: &Path, cpus: &[usize]) -> Result<Vec<Latency>, Error> {
+/// `Io` if `dir` doesn't support direct I/O, or if loopback fails.
+pub fn latencies/*>measure_host_latencies*/(dir: &Path, cpus: &[usize]) -> Result<Vec<Latency>, Error> {
     let measure = || {
         pin(cpus.first().copied());
         clock::sharpen_timers();
         let flushes = flushes(dir)?;
         let trips = round_trips(cpus.last().copied()).map_err(Error::io("echo over loopback"))?;
-        let all = [
+        let measurements = [
             ("wake up after 1 ms", wake_ups()),
             ("loopback round trip after 1 ms", trips),
             ("write and flush 4 KiB", flushes),
         ];
-        let summaries = all.into_iter().filter_map(|(what, times)| {
-            let time_us = Summary::of(&times)?;
-            Some(Latency { what, time_us })
+        let summaries = measurements.into_iter().filter_map(|(name, samples)| {
+            let time_us = Summary::of(&samples)?;
+            Some(Latency { what: name, time_us })
         });
         Ok(summaries.collect())
     };
-    // The caller's thread stays unpinned.
-    std::thread::scope(|scope| scope.spawn(measure).join().expect("the thread panicked"))
+    // Measure on a separate thread, so that the caller's thread stays unpinned.
+    std::thread::scope(|scope| scope.spawn(measure).join().expect("the measuring thread panicked"))
 }
 
-/// A thread that may not go there measures where it is.
-fn pin(cpu: Option<usize>) {
+/// Pins the calling thread to `cpu`. If that isn't permitted, the thread stays where it is.
+fn pin/*>try_pin_thread*/(cpu: Option<usize>) {
     if let Some(id) = cpu.filter(|id| *id < rustix::thread::CpuSet::MAX_CPU) {
         core_affinity::set_for_current(core_affinity::CoreId { id });
     }
 }
 
-fn flushes(dir: &Path) -> Result<Times, Error> {
+/// Measures the latency of small flushed writes in `dir`.
+fn flushes/*>measure_flushes*/(dir: &Path) -> Result<Times, Error> {
     let disk = Disk::prewrite(dir)?;
-    let mut all = times();
+    let mut samples = times();
     let mut spent = Duration::ZERO;
-    while all.len() < SAMPLES as u64 && spent < FLUSH_TIME_MAX {
-        spent += disk.flushes(FLUSH_BYTES, FLUSHES_PER_ROUND, &mut all)?;
+    while samples.len() < SAMPLES as u64 && spent < FLUSH_TIME_MAX {
+        spent += disk.flushes(FLUSH_BYTES, FLUSHES_PER_ROUND, &mut samples)?;
     }
-    Ok(all)
+    Ok(samples)
 }
 
-/// How late a sleeping thread runs again.
-fn wake_ups() -> Times {
-    let mut all = times();
+/// Measures how late a sleeping thread wakes up.
+fn wake_ups/*>measure_wake_ups*/() -> Times {
+    let mut samples = times();
     for _ in 0..SAMPLES {
-        let due = clock::now() + PAUSE;
-        clock::sleep_until(due);
-        histogram::record(&mut all, clock::now().since(due));
+        let deadline = clock::now() + PAUSE;
+        clock::sleep_until(deadline);
+        histogram::record(&mut samples, clock::now().since(deadline));
     }
-    all
+    samples
 }
 
-fn round_trips(echo_cpu: Option<usize>) -> io::Result<Times> {
+/// Measures loopback round trips to a thread on `echo_cpu`, with a pause before each.
+fn round_trips/*>measure_round_trips*/(echo_cpu: Option<usize>) -> io::Result<Times> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut stream = TcpStream::connect(listener.local_addr()?)?;
     let (mut peer, _) = listener.accept()?;
     stream.set_nodelay(true)?;
     peer.set_nodelay(true)?;
-    // It ends when the stream does.
+    // The echo thread ends when the stream is closed.
     std::thread::spawn(move || -> io::Result<()> {
         pin(echo_cpu);
         let mut message = [0; MESSAGE_BYTES];
@@ -99,14 +110,14 @@ fn round_trips(echo_cpu: Option<usize>) -> io::Result<Times> {
             peer.write_all(&message)?;
         }
     });
-    let mut all = times();
+    let mut samples = times();
     let mut message = [7; MESSAGE_BYTES];
     for _ in 0..SAMPLES {
         clock::sleep_until(clock::now() + PAUSE);
         let start = clock::now();
         stream.write_all(&message)?;
         stream.read_exact(&mut message)?;
-        histogram::record(&mut all, clock::now().since(start));
+        histogram::record(&mut samples, clock::now().since(start));
     }
-    Ok(all)
+    Ok(samples)
 }

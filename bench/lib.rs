@@ -1,16 +1,14 @@
-//! The benchmark: an open loop over any broker that speaks Kafka's protocol, and over corelog's
-//! native one.
+//! The benchmark: an open-loop load generator for Kafka's protocol and corelog's native protocol.
 //!
-//! Requests start on a schedule that does not wait for answers, and a latency counts from the
-//! moment at which its request was meant to start. So a broker that stalls for a second shows a
-//! second to every request that fell into it, and a generator that cannot keep up makes its own
-//! run invalid instead of looking fast.
+//! Requests start on a schedule that doesn't wait for responses, and a latency counts from the
+//! request's *intended* start. So a broker's stall shows in every request that was scheduled during
+//! it. A generator that can't keep up makes its run invalid instead of looking fast.
 //!
-//! It runs on threads of its own: workers that each drive some connections through epoll, one
-//! blocking thread for each consumer, and the caller's thread, which collects. It speaks through
-//! sockets and files only and never looks into a broker.
+//! The benchmark has its own threads: workers that each drive some connections through epoll, and
+//! one blocking thread per consumer. The caller's thread collects their statistics. The benchmark
+//! uses only sockets and files, and never looks into a broker.
 
-mod bootstrap;
+mod bootstrap/*>resampling*/;
 mod clock;
 mod compare;
 mod disk;
@@ -19,11 +17,11 @@ mod during;
 mod environment;
 mod error;
 mod files;
-mod floor;
-mod folder;
+mod floor/*>baseline*/;
+mod folder/*>stored_run*/;
 mod histogram;
 mod kafka;
-mod latency;
+mod latency/*>host_latency*/;
 mod login;
 mod native;
 mod outcome;
@@ -38,17 +36,17 @@ mod settings;
 mod sink;
 mod sink_native;
 mod socket;
-mod spread;
+mod spread/*>assignment*/;
 mod stop;
 mod stream;
 mod summary;
 mod svg;
 mod sweep;
-mod tally;
+mod tally/*>stats*/;
 mod totals;
-mod turns;
+mod turns/*>interleaved*/;
 mod worker;
-mod writer;
+mod writer/*>library_worker*/;
 
 #[cfg(test)]
 mod compare_test;
@@ -59,7 +57,7 @@ mod outcome_test;
 #[cfg(test)]
 mod run_test;
 #[cfg(test)]
-mod turns_test;
+mod turns_test/*>interleaved_test*/;
 
 pub use bootstrap::Estimate;
 pub use compare::{Compare, Comparison, compare};

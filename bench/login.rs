@@ -1,4 +1,4 @@
-//! Logins on the benchmark's own sockets, in both protocols.
+//! SASL logins on the benchmark's own sockets, in both protocols.
 
 use corelog_base::Monotonic;
 use corelog_connect::{Exchange, Login, Security};
@@ -13,23 +13,25 @@ use tokio::time::Instant;
 use crate::socket::{Framing, NATIVE_LIMITS, Socket};
 use crate::{Error, Kind, clock};
 
-/// No request of a run has these correlation ids, which count up from 0.
-const KAFKA_CORRELATION: i32 = -1;
-const NATIVE_CORRELATION: u64 = u64::MAX;
-/// Of both requests of a login: the first that tells the session's lifetime (Kafka 2.2).
-const KAFKA_VERSION: i16 = 1;
+/// The correlation id of logins in Kafka's protocol. Those of other requests count up from 0.
+const KAFKA_CORRELATION/*>KAFKA_LOGIN_CORRELATION_ID*/: i32 = -1;
+/// The correlation id of logins in the native protocol. Those of other requests count up from 0.
+const NATIVE_CORRELATION/*>NATIVE_LOGIN_CORRELATION_ID*/: u64 = u64::MAX;
+/// The version of SaslHandshake and SaslAuthenticate: the first that reports the session's lifetime
+/// (Kafka 2.2).
+const KAFKA_VERSION/*>SASL_API_VERSION*/: i16 = 1;
 
-/// Keeps one connection logged in.
+/// Keeps one connection logged in, by tracking when it must authenticate again.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub(crate) struct Session/*>LoginSession*/ {
     address: String,
     security: Security,
-    /// When the next login is due.
-    due: Option<Monotonic>,
+    /// When the next login is due, or `None` if the session doesn't expire.
+    due/*>renew_at*/: Option<Monotonic>,
 }
 
-/// The broker's message in one step, and the session's lifetime in milliseconds.
-type Step = (Vec<u8>, u64);
+/// The broker's message in one SASL step, and the session's lifetime in milliseconds.
+type Step/*>SaslReply*/ = (Vec<u8>, u64);
 
 impl Session {
     /// Connects, and logs in if there are credentials.
@@ -48,21 +50,23 @@ impl Session {
         Ok((socket, session))
     }
 
-    pub(crate) fn is_due(&self, now: Monotonic) -> bool {
-        self.due.is_some_and(|due| due <= now)
+    /// Returns whether the connection must log in again.
+    pub(crate) fn is_due/*>needs_renewal*/(&self, now: Monotonic) -> bool {
+        self.due.is_some_and(|renew_at| renew_at <= now)
     }
 
-    /// Logs in, and waits for the outcome. Answers to earlier requests stay in the socket.
+    /// Logs in if there are credentials, and waits for the outcome. Responses to earlier requests
+    /// stay in the socket's input.
     pub(crate) fn renew(&mut self, socket: &mut Socket) -> Result<(), Error> {
         if let Some(login) = self.security.login() {
-            let due = log_in(socket, login, &self.address)?;
-            self.due = due.map(|due| clock::now() + due.saturating_duration_since(Instant::now()));
+            let renew_at = log_in(socket, login, &self.address)?;
+            self.due = renew_at.map(|renew_at| clock::now() + renew_at.saturating_duration_since(Instant::now()));
         }
         Ok(())
     }
 }
 
-/// Gives the time at which the next login is due.
+/// Runs a complete SASL exchange. Returns when the next login is due, if the session expires.
 fn log_in(socket: &mut Socket, login: &Login, address: &str) -> Result<Option<Instant>, Error> {
     // Fetching a token needs tokio.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -84,16 +88,17 @@ fn log_in(socket: &mut Socket, login: &Login, address: &str) -> Result<Option<In
         )?;
     }
     while let Some(message) = exchange.message() {
-        let (answer, lifetime_ms) = match socket.framing() {
+        let (reply, lifetime_ms) = match socket.framing() {
             Framing::Kafka => kafka_step(socket, message)?,
             Framing::Native => native_step(socket, mechanism, message)?,
         };
-        exchange.hear(&answer, lifetime_ms)?;
+        exchange.hear(&reply, lifetime_ms)?;
     }
     Ok(exchange.renewal())
 }
 
-fn kafka_step(socket: &mut Socket, auth_bytes: &[u8]) -> Result<Step, Error> {
+/// Sends one SASL message in a SaslAuthenticate request, and returns the broker's reply.
+fn kafka_step/*>kafka_sasl_step*/(socket: &mut Socket, auth_bytes: &[u8]) -> Result<Step, Error> {
     let body = ask_kafka(
         socket,
         ApiKey::SaslAuthenticate,
@@ -108,39 +113,41 @@ fn kafka_step(socket: &mut Socket, auth_bytes: &[u8]) -> Result<Step, Error> {
     Ok((response.auth_bytes.to_vec(), lifetime_ms))
 }
 
-/// The body of the answer.
-fn ask_kafka<'a>(
+/// Sends a Kafka request that is part of a login, and returns the body of its response.
+fn ask_kafka/*>call_kafka*/<'a>(
     socket: &mut Socket,
     api: ApiKey,
     request: &impl Message<'a>,
 ) -> Result<Vec<u8>, Error> {
     let mut encoder = Encoder::request(api, KAFKA_VERSION, KAFKA_CORRELATION, None);
     request.encode(KAFKA_VERSION, &mut encoder);
-    let is_answer = |frame: &[u8]| frame.starts_with(&KAFKA_CORRELATION.to_be_bytes());
-    let frame = socket.exchange(&encoder.finish()?.concat(), is_answer)?;
+    let is_response = |frame: &[u8]| frame.starts_with(&KAFKA_CORRELATION.to_be_bytes());
+    let frame = socket.exchange(&encoder.finish()?.concat(), is_response)?;
     Ok(ResponseHeader::decode(api, KAFKA_VERSION, &frame)?
         .1
         .to_vec())
 }
 
-fn native_step(socket: &mut Socket, mechanism: &str, token: &[u8]) -> Result<Step, Error> {
+/// Sends one SASL message in a native Login request, and returns the broker's reply.
+fn native_step/*>native_sasl_step*/(socket: &mut Socket, mechanism: &str, token: &[u8]) -> Result<Step, Error> {
     let request = LoginRequest {
         mechanism: mechanism.to_owned(),
         token: token.to_vec(),
     };
     let request = encode(NATIVE_CORRELATION, 0, &request, Vec::new())?.concat();
-    let is_answer = |frame: &[u8]| {
+    let is_response = |frame: &[u8]| {
         Header::parse(frame, NATIVE_LIMITS)
             .is_ok_and(|header| header.correlation == NATIVE_CORRELATION)
     };
-    let frame = socket.exchange(&request, is_answer)?;
+    let frame = socket.exchange(&request, is_response)?;
     let meta = Meta::of(Header::parse(&frame, NATIVE_LIMITS)?, &frame)?;
     let response = meta.read::<LoginResponse>()?;
     check(ErrorCode(response.error.to_native()), &response.message)?;
     Ok((response.token.to_vec(), response.lifetime_ms.to_native()))
 }
 
-fn check(code: ErrorCode, message: &str) -> Result<(), Error> {
+/// Turns the error code of a login response into a `Refused` error, unless it is `NONE`.
+fn check/*>check_login_error*/(code: ErrorCode, message: &str) -> Result<(), Error> {
     if code.is_none() {
         Ok(())
     } else {

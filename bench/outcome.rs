@@ -1,4 +1,4 @@
-//! result.json: what a run found, and whether to believe it.
+//! Builds result.json: the results of a run, and whether they are valid.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,127 +12,153 @@ use crate::summary::Summary;
 use crate::tally::{LATE, SLOT};
 use crate::totals::Totals;
 
-/// The layout of result.json; readers refuse a higher one.
-pub(crate) const FORMAT: u32 = 1;
-/// Part of the requests that may be late.
-const LATE_PART_MAX: f64 = 0.01;
-/// Part of the rate that must be reached.
-const RATE_PART_MIN: f64 = 0.99;
-/// Requests by which a short run may miss the rate: those in flight at its ends.
-const SHORT_MAX: u64 = 2;
-/// A slot of the timeline whose slowest request took longer is a stall.
-const STALL: Duration = Duration::from_millis(50);
+/// The format version of result.json. Readers refuse a higher one.
+pub(crate) const FORMAT/*>RESULT_FORMAT*/: u32 = 1;
+/// The fraction of requests that may start late in a valid run.
+const LATE_PART_MAX/*>LATE_FRACTION_MAX*/: f64 = 0.01;
+/// The fraction of the requested rate that a valid run must reach.
+const RATE_PART_MIN/*>RATE_FRACTION_MIN*/: f64 = 0.99;
+/// The number of requests by which any run may miss its rate. In a short run, those in flight at
+/// the ends of the window would otherwise exceed the allowed fraction.
+const SHORT_MAX/*>SHORTFALL_REQUESTS_MAX*/: u64 = 2;
+/// The latency above which a request makes its timeline slot count as stalled.
+const STALL/*>STALL_THRESHOLD*/: Duration = Duration::from_millis(50);
 
-/// What a run found.
+/// The results of one benchmark run, as written to result.json.
 #[derive(Debug, Serialize)]
-pub struct Outcome {
+pub struct Outcome/*>RunOutcome*/ {
+    /// The format version of result.json.
     pub format: u32,
+    /// The version of corelog that ran the benchmark.
     pub version: &'static str,
-    /// Milliseconds since 1970 in UTC, when the measured window began.
+    /// When the measurement window began, in milliseconds since the Unix epoch.
     pub started_ms: u64,
+    /// The command line that started the run.
     pub command: Vec<String>,
+    /// Whether the results can be trusted, which means that `reasons` is empty.
     pub valid: bool,
-    /// Why it is not valid.
+    /// The reasons why the run is invalid.
     pub reasons: Vec<String>,
-    /// What to know when reading the figures.
+    /// Caveats for interpreting the results.
     pub notes: Vec<String>,
-    /// Records acknowledged a second in the window; where nothing is produced, records read.
+    /// Records acknowledged per second in the window, or records read if the run doesn't produce.
     pub rate_per_s: f64,
+    /// Bytes of keys and values acknowledged per second, or bytes read if the run doesn't produce.
     pub bytes_per_s: f64,
-    /// From the intended start of a request to its acknowledgement.
+    /// The time from the intended start of a request to its acknowledgement.
     pub publish_latency_us: Option<Summary>,
-    /// From the intended start of a request to the moment at which a consumer had its batch.
+    /// The time from the intended start of a request until a consumer had received its batch.
     pub end_to_end_latency_us: Option<Summary>,
-    /// From the real start of a request to its acknowledgement.
+    /// The time from the actual start of a request to its acknowledgement.
     pub service_time_us: Option<Summary>,
-    /// From the intended to the real start of a request.
+    /// The time from the intended to the actual start of a request.
     pub send_lag_us: Option<Summary>,
-    /// From asking for records to having them, where a consumer reads what was there before.
+    /// The time from requesting records to receiving them. Set only if consumers read existing
+    /// records.
     pub fetch_time_us: Option<Summary>,
-    /// The longest that a request waited for its acknowledgement.
+    /// The longest time that a request waited for its acknowledgement.
     pub longest_pause_ms: Option<f64>,
-    /// What was done to the cluster meanwhile.
+    /// The executions of the `--during` command.
     pub events: Vec<Event>,
+    /// The distribution of the producers' pauses over `events`.
     pub event_pause_ms: Option<Pauses>,
     pub counted: Counted,
     pub stalls: Stalls,
     pub generator: Generator,
     pub settings: Settings,
-    /// What the cluster says about how safe a record is.
+    /// The durability settings that the cluster reported, by name.
     pub durability: BTreeMap<String, String>,
 }
 
-/// Requests of the window, and records read.
+/// The numbers of requests and of consumed records in a run's measurement window.
 #[derive(Debug, Serialize)]
-pub struct Counted {
+pub struct Counted/*>RunCounts*/ {
+    /// Requests whose intended start lies in the window.
     pub requests_scheduled: u64,
+    /// Acknowledgements that arrived in the window.
     pub requests_acknowledged: u64,
+    /// Requests that still had no response when the run ended.
     pub requests_unanswered: u64,
+    /// Requests that were scheduled but never sent.
     pub requests_unsent: u64,
+    /// Rejected requests by error, including those of the warm-up.
     pub requests_refused: BTreeMap<String, u64>,
+    /// Requests that started too long after their intended time, or never.
     pub requests_late: u64,
     pub records_read: u64,
     pub read_records_per_s: f64,
     pub read_bytes_per_s: f64,
-    /// Batches that were acknowledged but not read, in the window or not.
+    /// Batches that were acknowledged but never consumed, including those of the warm-up.
     pub batches_missing: u64,
 }
 
-/// How long requests that started around then were slow.
+/// The number and length of a run's stalls. A stall is a series of consecutive timeline slots that
+/// each have a slow request.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
-pub struct Stalls {
+pub struct Stalls/*>StallSummary*/ {
+    /// The latency above which a request counts as slow.
     pub limit_ms: f64,
     pub count: u64,
     pub total_ms: f64,
     pub longest_ms: f64,
 }
 
-/// What the generator did to the figures.
+/// The load generator's own cost and setup, which affect the results.
 #[derive(Debug, Serialize)]
-pub struct Generator {
+pub struct Generator/*>GeneratorSummary*/ {
     #[serde(flatten)]
     pub overhead: Overhead,
-    /// Of all CPUs, for each request, over the whole run.
+    /// The generator's CPU time per acknowledged request, over all threads and the whole run.
     pub cpu_us_per_request: f64,
+    /// The send lag above which a request counts as late.
     pub late_after_us: f64,
+    /// The number of producing threads.
     pub workers: usize,
-    /// Of the workers; below 0 they go before other threads of the host.
+    /// The niceness of the producing threads. Below 0, they have priority over the host's other
+    /// threads.
     pub niceness: i32,
 }
 
-/// What the run knows beside its counts.
+/// The inputs to a run's outcome other than its settings and statistics.
 #[derive(Debug)]
-pub(crate) struct Facts {
+pub(crate) struct Facts/*>RunFacts*/ {
+    /// The command line that started the run.
     pub command: Vec<String>,
+    /// When the measurement window began, in milliseconds since the Unix epoch.
     pub started_ms: u64,
+    /// The durability settings that the cluster reported, as names and values.
     pub durability: Vec<(String, String)>,
     pub overhead: Overhead,
-    pub cpu: Duration,
+    /// The CPU time that this process used during the run.
+    pub cpu/*>cpu_time*/: Duration,
+    /// The number of producing threads.
     pub workers: usize,
-    /// How much of the window was measured.
+    /// The length of the measurement window, or of the part before an interruption.
     pub measured: Duration,
     pub interrupted: bool,
-    /// Runs of the command of the settings.
-    pub events: Vec<Done>,
+    /// The executions of the `--during` command.
+    pub events/*>executions*/: Vec<Done>,
+    /// The errors of the run's threads and of its `--during` command.
     pub failures: Vec<String>,
 }
 
 impl Outcome {
-    pub(crate) fn of(settings: &Settings, totals: &Totals, facts: Facts) -> Self {
+    /// Computes the rates and latency summaries of a finished run, and decides whether it is valid.
+    pub(crate) fn of/*>new*/(settings: &Settings, totals: &Totals, facts: Facts) -> Self {
         let published = &totals.published;
         let consumed = &totals.consumed;
-        let counted = count(settings, totals, facts.measured);
-        let reasons = reasons(settings, totals, &facts, &counted);
+        let counts = count(settings, totals, facts.measured);
+        let reasons = reasons(settings, totals, &facts, &counts);
         let seconds = facts.measured.as_secs_f64().max(1e-9);
         let record_bytes = (settings.load.size + settings.load.key_bytes) as f64;
-        let produced = published.acknowledged as f64 * settings.load.batch as f64 / seconds;
+        let produced_per_s = published.acknowledged as f64 * settings.load.batch as f64 / seconds;
         let (rate_per_s, bytes_per_s) = if settings.mode.produces() {
-            (produced, produced * record_bytes)
+            (produced_per_s, produced_per_s * record_bytes)
         } else {
-            (counted.read_records_per_s, counted.read_bytes_per_s)
+            (counts.read_records_per_s, counts.read_bytes_per_s)
         };
         let requests = published.acknowledged_in_all.max(1) as f64;
-        let fetches = settings.mode.reads_history();
+        let reads_history = settings.mode.reads_history();
         let publish_latency_us = Summary::of(&published.publish);
         let events = during::events(published.window, &totals.slots, &facts.events);
         Self {
@@ -152,8 +178,8 @@ impl Outcome {
             end_to_end_latency_us: Summary::of(&consumed.end_to_end),
             service_time_us: Summary::of(&published.service),
             send_lag_us: Summary::of(&published.lag),
-            fetch_time_us: Summary::of(&consumed.fetch).filter(|_| fetches),
-            counted,
+            fetch_time_us: Summary::of(&consumed.fetch).filter(|_| reads_history),
+            counted: counts,
             stalls: stalls(totals),
             generator: Generator {
                 overhead: facts.overhead,
@@ -168,18 +194,19 @@ impl Outcome {
     }
 }
 
-fn count(settings: &Settings, totals: &Totals, measured: Duration) -> Counted {
+/// Extracts the counts and read rates from `totals`. `measured` is the length of the measurement.
+fn count/*>run_counts*/(settings: &Settings, totals: &Totals, measured: Duration) -> Counted {
     let published = &totals.published;
     let consumed = &totals.consumed;
-    // What is read once is timed from the first answer to the last.
+    // History is read once, so its rate counts from the first fetch to the last response.
     let span = consumed.span.map(|(first, last)| last.since(first));
-    let reading = if settings.mode.reads_history() {
+    let read_time = if settings.mode.reads_history() {
         span.unwrap_or_default()
     } else {
         measured
     };
-    let reading = reading.as_secs_f64().max(1e-9);
-    let follows = settings.mode == crate::Mode::Both;
+    let read_time = read_time.as_secs_f64().max(1e-9);
+    let consumes_own_records = settings.mode == crate::Mode::Both;
     let missing = published
         .acknowledged_in_all
         .saturating_sub(consumed.batches_in_all);
@@ -191,18 +218,18 @@ fn count(settings: &Settings, totals: &Totals, measured: Duration) -> Counted {
         requests_refused: published.refused.clone(),
         requests_late: published.late,
         records_read: consumed.records,
-        read_records_per_s: rounded(consumed.records as f64 / reading),
-        read_bytes_per_s: rounded(consumed.bytes as f64 / reading),
-        batches_missing: if follows { missing } else { 0 },
+        read_records_per_s: rounded(consumed.records as f64 / read_time),
+        read_bytes_per_s: rounded(consumed.bytes as f64 / read_time),
+        batches_missing: if consumes_own_records { missing } else { 0 },
     }
 }
 
-/// Why a run says nothing.
-fn reasons(settings: &Settings, totals: &Totals, facts: &Facts, counted: &Counted) -> Vec<String> {
+/// Returns the reasons why a run is invalid, or nothing if it is valid.
+fn reasons/*>invalid_reasons*/(settings: &Settings, totals: &Totals, facts: &Facts, counts: &Counted) -> Vec<String> {
     let mut reasons = facts.failures.clone();
-    let mut add = |wrong: bool, why: String| {
-        if wrong {
-            reasons.push(why);
+    let mut add = |applies: bool, reason: String| {
+        if applies {
+            reasons.push(reason);
         }
     };
     let measured = facts.measured.as_secs_f64();
@@ -210,45 +237,45 @@ fn reasons(settings: &Settings, totals: &Totals, facts: &Facts, counted: &Counte
         facts.interrupted,
         format!("interrupted: {measured:.1} s were measured"),
     );
-    let scheduled = counted.requests_scheduled;
-    let acknowledged = counted.requests_acknowledged;
+    let scheduled = counts.requests_scheduled;
+    let acknowledged = counts.requests_acknowledged;
     if settings.requests_per_s().is_some() && settings.mode.produces() {
-        let late = counted.requests_late as f64 / scheduled.max(1) as f64;
-        let limit = LATE.as_secs_f64() * 1e3;
+        let late_fraction = counts.requests_late as f64 / scheduled.max(1) as f64;
+        let limit_ms = LATE.as_secs_f64() * 1e3;
         add(
-            late > LATE_PART_MAX,
+            late_fraction > LATE_PART_MAX,
             format!(
-                "{:.1} % of the requests started over {limit} ms late",
-                late * 100.0
+                "{:.1} % of the requests started over {limit_ms} ms late",
+                late_fraction * 100.0
             ),
         );
-        let part = acknowledged as f64 / scheduled.max(1) as f64;
+        let reached_fraction = acknowledged as f64 / scheduled.max(1) as f64;
         add(
-            part < RATE_PART_MIN && scheduled.saturating_sub(acknowledged) > SHORT_MAX,
-            format!("{:.1} % of the rate was reached", part * 100.0),
+            reached_fraction < RATE_PART_MIN && scheduled.saturating_sub(acknowledged) > SHORT_MAX,
+            format!("{:.1} % of the rate was reached", reached_fraction * 100.0),
         );
     }
-    let refused: u64 = counted.requests_refused.values().sum();
-    let why: Vec<&str> = counted
+    let refused: u64 = counts.requests_refused.values().sum();
+    let errors: Vec<&str> = counts
         .requests_refused
         .keys()
         .map(String::as_str)
         .collect();
     add(
         refused > 0,
-        format!("{refused} requests were refused: {}", why.join(", ")),
+        format!("{refused} requests were refused: {}", errors.join(", ")),
     );
-    let unanswered = counted.requests_unanswered;
+    let unanswered = counts.requests_unanswered;
     add(
         unanswered > 0,
         format!("{unanswered} requests got no answer"),
     );
-    let missing = counted.batches_missing;
+    let missing = counts.batches_missing;
     add(
         missing > 0,
         format!("{missing} acknowledged batches were not read"),
     );
-    let unsent = counted.requests_unsent;
+    let unsent = counts.requests_unsent;
     add(unsent > 0, format!("{unsent} requests were never sent"));
     add(
         settings.mode.produces() && scheduled == 0,
@@ -265,7 +292,8 @@ fn reasons(settings: &Settings, totals: &Totals, facts: &Facts, counted: &Counte
     reasons
 }
 
-fn notes(settings: &Settings) -> Vec<String> {
+/// Returns the notes that a reader needs to interpret a run with these settings.
+fn notes/*>caveats*/(settings: &Settings) -> Vec<String> {
     let mut notes = Vec::new();
     let mut add = |applies: bool, note: &str| {
         if applies {
@@ -301,26 +329,28 @@ fn notes(settings: &Settings) -> Vec<String> {
     notes
 }
 
-fn stalls(totals: &Totals) -> Stalls {
+/// Groups consecutive slow slots of the timeline into stalls.
+fn stalls/*>summarize_stalls*/(totals: &Totals) -> Stalls {
     let slow = totals.slots.iter().filter(|(_, slot)| slot.slowest > STALL);
-    let numbers: Vec<u64> = slow.map(|(number, _)| *number).collect();
-    let mut runs: Vec<u64> = Vec::new();
-    for (at, number) in numbers.iter().enumerate() {
-        let follows = at > 0 && numbers.get(at - 1).is_some_and(|last| last + 1 == *number);
-        match runs.last_mut() {
-            Some(run) if follows => *run += 1,
-            _ => runs.push(1),
+    let slow_slots: Vec<u64> = slow.map(|(number, _)| *number).collect();
+    let mut stall_lengths: Vec<u64> = Vec::new();
+    for (index, number) in slow_slots.iter().enumerate() {
+        let is_consecutive = index > 0 && slow_slots.get(index - 1).is_some_and(|last| last + 1 == *number);
+        match stall_lengths.last_mut() {
+            Some(length) if is_consecutive => *length += 1,
+            _ => stall_lengths.push(1),
         }
     }
-    let slot = SLOT.as_secs_f64() * 1e3;
+    let slot_ms = SLOT.as_secs_f64() * 1e3;
     Stalls {
         limit_ms: STALL.as_secs_f64() * 1e3,
-        count: runs.len() as u64,
-        total_ms: slot * numbers.len() as f64,
-        longest_ms: slot * runs.iter().max().copied().unwrap_or(0) as f64,
+        count: stall_lengths.len() as u64,
+        total_ms: slot_ms * slow_slots.len() as f64,
+        longest_ms: slot_ms * stall_lengths.iter().max().copied().unwrap_or(0) as f64,
     }
 }
 
+/// Rounds to three decimal places.
 fn rounded(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }

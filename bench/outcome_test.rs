@@ -1,4 +1,4 @@
-//! When a run is not valid.
+//! Tests of the conditions that make a run invalid.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub(crate) fn settings(rate: Rate) -> Settings {
     }
 }
 
-/// Of a run without anything odd.
+/// Returns the facts of a run without failures or interruption.
 pub(crate) fn facts() -> Facts {
     Facts {
         command: Vec::new(),
@@ -68,7 +68,8 @@ pub(crate) fn facts() -> Facts {
     }
 }
 
-/// A thousand requests over the second, `late` of them 2 ms late, `lost` of them never answered.
+/// Asserts the reasons of a run with 1,000 requests in one second, of which `late` start 2 ms late
+/// and `lost` get no response.
 fn check(rate: Rate, late: u64, lost: u64, expected: &[&str]) {
     let mut totals = Totals::new(WINDOW, Wanted::AnyRun);
     for n in 0..1000 {

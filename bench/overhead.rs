@@ -1,4 +1,4 @@
-//! What the generator itself costs, measured beside each run.
+//! Measures the load generator's own cost, before each run.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -10,28 +10,33 @@ use crate::histogram::{record, times};
 use crate::payload::Template;
 use crate::{Error, Load, clock};
 
+/// How often each operation is repeated to time it.
 const ROUNDS: u32 = 10_000;
-const PREPARE_MAX: Duration = Duration::from_millis(50);
+/// The time after which the repetitions of a slow operation end early.
+const PREPARE_MAX/*>MEASURE_TIME_MAX*/: Duration = Duration::from_millis(50);
 
-/// Nanoseconds on the generator's threads; all are part of what is measured.
+/// The time that the generator's own operations take. The measured latencies include it.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Overhead {
-    /// Reading the clock: three times a request.
+pub struct Overhead/*>GeneratorOverhead*/ {
+    /// The time to read the clock, which happens three times per request.
     pub clock_ns: f64,
-    /// Counting one time: three times a request.
+    /// The time to record a sample in a histogram, which happens three times per request.
     pub record_ns: f64,
-    /// Putting the send time, the checksum and, if asked for, the compression on a batch.
+    /// The time to stamp a batch with its send time, to checksum it and, if enabled, to compress
+    /// it.
     pub prepare_ns: f64,
 }
 
 impl Overhead {
+    /// Times each operation, with batches as `load` describes them.
     pub(crate) fn measure(load: &Load) -> Result<Self, Error> {
         let mut template = Template::new(load, 1, TimestampMs(0), 1)?;
-        let mut all = times();
+        let mut histogram = times();
         let clock_ns = each(ROUNDS, |_| {
             black_box(clock::now());
         });
-        let record_ns = each(ROUNDS, |n| record(&mut all, Duration::from_nanos(n * 997)));
+        // The factor spreads the samples over many buckets.
+        let record_ns = each(ROUNDS, |n| record(&mut histogram, Duration::from_nanos(n * 997)));
         let prepare = |n| {
             black_box(template.stamp(Monotonic(n)));
         };
@@ -43,19 +48,22 @@ impl Overhead {
     }
 }
 
-fn each(rounds: u32, mut work: impl FnMut(u64)) -> f64 {
+/// Returns the mean time of up to `rounds` calls of `work`, which receives the number of the round.
+fn each/*>time_per_call_ns*/(rounds: u32, mut work: impl FnMut(u64)) -> f64 {
+    // The first call is a warm-up, and is not timed.
     work(0);
     let start = clock::now();
-    for n in 1..=rounds {
-        work(u64::from(n));
-        let passed = clock::now().since(start);
-        if n % 16 == 0 && passed > PREPARE_MAX {
-            return nanos(passed, n);
+    for round in 1..=rounds {
+        work(u64::from(round));
+        let elapsed = clock::now().since(start);
+        if round % 16 == 0 && elapsed > PREPARE_MAX {
+            return nanos(elapsed, round);
         }
     }
     nanos(clock::now().since(start), rounds)
 }
 
-fn nanos(time: Duration, count: u32) -> f64 {
-    (time.as_secs_f64() * 1e10 / f64::from(count)).round() / 10.0
+/// Returns `total / count` in nanoseconds, rounded to one decimal place.
+fn nanos/*>mean_ns*/(total: Duration, count: u32) -> f64 {
+    (total.as_secs_f64() * 1e10 / f64::from(count)).round() / 10.0
 }

@@ -1,9 +1,9 @@
-//! Batches that are made before the run, and get their send time just before they are sent.
+//! Batches that are built before the run, and stamped with their send time just before each send.
 //!
-//! The first record's value begins with the number of the run (8 bytes, big endian) and the moment
-//! at which the request was meant to start (8 bytes, nanoseconds of CLOCK_MONOTONIC). The whole
-//! batch shares that moment. What follows are letters of a 16 letter alphabet, so that a codec
-//! halves it at best.
+//! The first record's value begins with the *stamp*: the run's id (8 bytes, big-endian) and the
+//! request's intended start (8 bytes, nanoseconds of CLOCK_MONOTONIC). That time applies to the
+//! whole batch. All other bytes are random letters from an alphabet of 16, so compression halves
+//! them at best.
 
 use bytes::Bytes;
 use corelog_base::{Monotonic, Random, TimestampMs, crc32c};
@@ -12,35 +12,47 @@ use corelog_record::{BatchBuilder, BatchHeader, Codec, compress, records};
 use crate::settings::SIZE_BYTES_MIN;
 use crate::{Error, Load};
 
-/// Positions in a batch; the table stands in the documentation of corelog-record.
-const LENGTH_AT: usize = 8;
-const LENGTH_FROM: usize = 12;
-const CRC_AT: usize = 17;
-const CHECKED_FROM: usize = 21;
+/// The position of the length field in a batch. corelog-record documents the whole header.
+const LENGTH_AT/*>LENGTH_POSITION*/: usize = 8;
+/// The end of a batch's length field. The length counts the bytes from here on.
+const LENGTH_FROM/*>LENGTH_END*/: usize = 12;
+/// The position of the checksum in a batch.
+const CRC_AT/*>CRC_POSITION*/: usize = 17;
+/// The end of a batch's checksum field. The checksum covers the bytes from here on.
+const CHECKED_FROM/*>CRC_END*/: usize = 21;
 
+const RUN_ID_BYTES: usize = size_of::<u64>();
+const TIME_BYTES: usize = size_of::<u64>();
+/// The length of the run id and send time at the start of a value.
 const STAMP_BYTES: usize = SIZE_BYTES_MIN;
+/// The alphabet of generated keys and values.
 const LETTERS: &[u8; 16] = b"etaoinshrdlucmfw";
-/// A consumer of this benchmark takes no batch that is larger than what a run may write.
+/// The largest batch that a consumer decompresses. It exceeds any batch that a run may write.
 pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
-/// A batch that is sent again and again.
+/// An encoded record batch that is reused for every request, with a new send time.
 #[derive(Debug)]
-pub(crate) struct Template {
+pub(crate) struct Template/*>BatchTemplate*/ {
     batch: Vec<u8>,
-    /// The first byte of the send time in `batch` or, if compressed, in `section`.
-    time_at: usize,
-    packed: Option<Packed>,
+    /// The position of the send time in `batch` or, with compression, in the uncompressed records.
+    time_at/*>time_position*/: usize,
+    /// The input for compression, or `None` if the batch is sent uncompressed.
+    packed/*>compression*/: Option<Packed>,
 }
 
-/// What is compressed anew for each send, because the send time stands in it.
+/// The records of a compressed batch. They contain the send time, so every send compresses them
+/// again.
 #[derive(Debug)]
-struct Packed {
+struct Packed/*>CompressionInput*/ {
     codec: Codec,
+    /// The uncompressed records section: all bytes after the batch header.
     section: Vec<u8>,
 }
 
 impl Template {
-    pub(crate) fn new(load: &Load, run: u64, now: TimestampMs, seed: u64) -> Result<Self, Error> {
+    /// Builds a batch of random letters as `load` describes it, with `now` as the records'
+    /// timestamp.
+    pub(crate) fn new(load: &Load, run_id: u64, now: TimestampMs, seed: u64) -> Result<Self, Error> {
         let mut random = Random::new(seed);
         let mut batch = BatchBuilder::new(Codec::None);
         let mut value = vec![0; load.size];
@@ -49,54 +61,58 @@ impl Template {
             fill(&mut value, &mut random);
             fill(&mut key, &mut random);
             if batch.is_empty() {
-                value[8..STAMP_BYTES].fill(0xff);
+                value[RUN_ID_BYTES..STAMP_BYTES].fill(0xff);
             }
             let key = (load.key_bytes > 0).then_some(&key[..]);
             batch.push(now, key, Some(&value), &[])?;
         }
         let mut batch = batch.finish().to_vec();
-        // Letters never look like 0xff: the first such run is the stamp. The run's number may, so it is written later.
-        let mark = [0xff; 8];
-        let from = BatchHeader::BYTES;
-        let time_at = batch[from..].windows(8).position(|window| window == mark);
-        let time_at = from + time_at.expect("the first value holds the mark");
-        batch[time_at - 8..time_at].copy_from_slice(&run.to_be_bytes());
-        Ok(Self::of(batch, time_at, load.compression))
+        // No letter is 0xff, so the first such sequence marks the send time. The run id may contain
+        // 0xff, so it is written after the search.
+        let mark = [0xff; TIME_BYTES];
+        let records_start = BatchHeader::BYTES;
+        let time_position = batch[records_start..].windows(TIME_BYTES).position(|window| window == mark);
+        let time_position = records_start + time_position.expect("the first value holds the mark");
+        batch[time_position - RUN_ID_BYTES..time_position].copy_from_slice(&run_id.to_be_bytes());
+        Ok(Self::of(batch, time_position, load.compression))
     }
 
-    fn of(mut batch: Vec<u8>, time_at: usize, codec: Codec) -> Self {
+    /// Wraps an uncompressed batch that has its send time at `time_position`, to be sent with
+    /// `codec`.
+    fn of/*>from_batch*/(mut batch: Vec<u8>, time_position: usize, codec: Codec) -> Self {
         if codec != Codec::None {
             let section = batch.split_off(BatchHeader::BYTES);
             // The codec is the lowest bits of the attributes, which are otherwise 0.
             batch[CHECKED_FROM + 1] = codec as u8;
             return Self {
                 batch,
-                time_at: time_at - BatchHeader::BYTES,
+                time_at: time_position - BatchHeader::BYTES,
                 packed: Some(Packed { codec, section }),
             };
         }
         Self {
             batch,
-            time_at,
+            time_at: time_position,
             packed: None,
         }
     }
 
-    /// Bytes of the batch, if it is always the same.
+    /// Returns the batch's length, or `None` if compression makes it vary.
     pub(crate) fn fixed_bytes(&self) -> Option<usize> {
         self.packed.is_none().then_some(self.batch.len())
     }
 
-    /// The batch with this send time, and its checksum.
+    /// Writes the `intended` start time into the batch, compresses it if needed, and returns it
+    /// with a valid checksum.
     pub(crate) fn stamp(&mut self, intended: Monotonic) -> &[u8] {
         let time = intended.0.to_be_bytes();
-        let place = self.time_at..self.time_at + 8;
+        let time_range = self.time_at..self.time_at + TIME_BYTES;
         match &mut self.packed {
-            None => self.batch[place].copy_from_slice(&time),
-            Some(packed) => {
-                packed.section[place].copy_from_slice(&time);
+            None => self.batch[time_range].copy_from_slice(&time),
+            Some(input) => {
+                input.section[time_range].copy_from_slice(&time);
                 self.batch.truncate(BatchHeader::BYTES);
-                let section = compress(packed.codec, &packed.section);
+                let section = compress(input.codec, &input.section);
                 self.batch.extend_from_slice(&section);
                 let length = i32::try_from(self.batch.len() - LENGTH_FROM);
                 let length = length.expect("a batch is at most 64 MiB");
@@ -109,12 +125,15 @@ impl Template {
     }
 }
 
-/// The records of one request, for a client library that makes the batch itself.
+/// The records of one request, for a client library that builds the batch itself.
 #[derive(Clone, Debug)]
-pub(crate) struct Records {
+pub(crate) struct Records/*>RequestRecords*/ {
+    /// The key of every record.
     key: Option<Bytes>,
-    first: Bytes,
-    others: Bytes,
+    /// The first record's value, which carries the stamp.
+    first/*>first_value*/: Bytes,
+    /// The value of every record after the first.
+    others/*>other_value*/: Bytes,
     count: usize,
 }
 
@@ -135,11 +154,11 @@ impl Records {
         }
     }
 
-    /// The same records, with a stamp in the first one.
+    /// Returns a copy of these records, with `stamp` at the start of the first value.
     pub(crate) fn stamped(&self, stamp: Stamp) -> Self {
         let mut first = self.others.to_vec();
-        first[..8].copy_from_slice(&stamp.run.to_be_bytes());
-        first[8..STAMP_BYTES].copy_from_slice(&stamp.intended.0.to_be_bytes());
+        first[..RUN_ID_BYTES].copy_from_slice(&stamp.run.to_be_bytes());
+        first[RUN_ID_BYTES..STAMP_BYTES].copy_from_slice(&stamp.intended.0.to_be_bytes());
         Self {
             first: first.into(),
             ..self.clone()
@@ -156,25 +175,29 @@ impl Records {
     }
 }
 
-fn fill(bytes: &mut [u8], random: &mut Random) {
+/// Fills `bytes` with random letters.
+fn fill/*>fill_with_letters*/(bytes: &mut [u8], random: &mut Random) {
+    // A letter takes 4 random bits, so one `u64` yields 16 letters.
     for chunk in bytes.chunks_mut(16) {
         let word = random.next_u64();
-        for (at, byte) in chunk.iter_mut().enumerate() {
-            *byte = LETTERS[(word >> (4 * at)) as usize & 15];
+        for (index, byte) in chunk.iter_mut().enumerate() {
+            *byte = LETTERS[(word >> (4 * index)) as usize & 15];
         }
     }
 }
 
-/// What the first record of a batch says of its run.
+/// The run id and send time that the first value of a batch carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Stamp {
-    pub run: u64,
+pub(crate) struct Stamp/*>SendStamp*/ {
+    /// The random id of the run that produced the batch.
+    pub run/*>run_id*/: u64,
+    /// When the request was scheduled to start.
     pub intended: Monotonic,
 }
 
 impl Stamp {
-    /// Reads the start of a value; None if it is too short.
-    pub(crate) fn of(value: &[u8]) -> Option<Self> {
+    /// Reads the stamp at the start of a record's value. Returns `None` if the value is too short.
+    pub(crate) fn of/*>from_value*/(value: &[u8]) -> Option<Self> {
         let (run, rest) = value.split_first_chunk()?;
         Some(Self {
             run: u64::from_be_bytes(*run),
@@ -183,8 +206,9 @@ impl Stamp {
     }
 }
 
-/// Reads the stamp of a batch; None if another program wrote it.
-pub(crate) fn stamp_of(batch: &[u8]) -> Result<Option<Stamp>, Error> {
+/// Reads the stamp of a batch's first record. Returns `None` if its value can't hold one, so that
+/// another program must have written it.
+pub(crate) fn stamp_of/*>read_stamp*/(batch: &[u8]) -> Result<Option<Stamp>, Error> {
     let records = records(batch, DECOMPRESSED_BYTES_MAX)?;
     let Some(first) = records.iter().next().transpose()? else {
         return Ok(None);
@@ -229,7 +253,7 @@ mod tests {
             let stamped = values
                 .iter()
                 .map(|value| Stamp::of(value) == Some(expected));
-            assert!(stamped.eq((0..batch).map(|at| at == 0)));
+            assert!(stamped.eq((0..batch).map(|index| index == 0)));
             assert!(values.iter().all(|value| value.len() == size));
             let opened = records(&bytes, 1 << 30).unwrap();
             for record in &opened {
@@ -241,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn stamped_batches_are_sound() {
+    fn stamped_batches_are_sound/*>stamped_batches_are_valid*/() {
         check(16, 1, 0, Codec::None);
         check(1000, 7, 20, Codec::None);
         check(1 << 20, 1, 0, Codec::None);

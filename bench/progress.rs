@@ -1,4 +1,4 @@
-//! The line of each second.
+//! The progress line that a run prints every second.
 
 use std::time::Duration;
 
@@ -8,47 +8,48 @@ use crate::histogram::Times;
 use crate::settings::Settings;
 use crate::totals::Totals;
 
-/// What came since the last line.
-pub(crate) fn line(
+/// Formats the rates and latencies of the latest interval, which lasted for `elapsed`.
+pub(crate) fn line/*>format_line*/(
     settings: &Settings,
     totals: &Totals,
     now: Monotonic,
-    passed: Duration,
+    elapsed: Duration,
 ) -> String {
     let window = totals.published.window;
-    let fresh = &totals.fresh;
+    let latest = &totals.fresh;
     let mut line = match window.begin.since(now) {
         left if !left.is_zero() => format!("warm-up, {:.0} s left", left.as_secs_f64().ceil()),
         _ => format!("{:4.0} s", now.since(window.begin).as_secs_f64()),
     };
-    let seconds = passed.as_secs_f64().max(1e-3);
+    let seconds = elapsed.as_secs_f64().max(1e-3);
     if settings.mode.produces() {
-        let requests = fresh.published.acknowledged_in_all as f64;
+        let requests = latest.published.acknowledged_in_all as f64;
         let records = requests * settings.load.batch as f64 / seconds;
         line += &format!(
             "  {records:.0}/s written{}",
-            times(&fresh.published.publish)
+            times(&latest.published.publish)
         );
     }
     if settings.mode.consumes() {
-        let records = fresh.consumed.records as f64 / seconds;
-        line += &format!("  {records:.0}/s read{}", times(&fresh.consumed.end_to_end));
+        let records = latest.consumed.records as f64 / seconds;
+        line += &format!("  {records:.0}/s read{}", times(&latest.consumed.end_to_end));
     }
-    if fresh.published.late > 0 {
-        line += &format!("  {} late", fresh.published.late);
+    if latest.published.late > 0 {
+        line += &format!("  {} late", latest.published.late);
     }
     line
 }
 
-fn times(times: &Times) -> String {
-    if times.is_empty() {
+/// Formats p50, p99 and the maximum in milliseconds. Returns an empty string without samples.
+fn times/*>format_latencies*/(latencies: &Times) -> String {
+    if latencies.is_empty() {
         return String::new();
     }
     let ms = |nanos: u64| nanos as f64 / 1e6;
     format!(
         ", p50 {:.2} p99 {:.2} max {:.2} ms",
-        ms(times.value_at_quantile(0.5)),
-        ms(times.value_at_quantile(0.99)),
-        ms(times.max())
+        ms(latencies.value_at_quantile(0.5)),
+        ms(latencies.value_at_quantile(0.99)),
+        ms(latencies.max())
     )
 }

@@ -1,24 +1,27 @@
-//! What the drivers of all protocols have in common.
+//! Types and constants that the drivers of all protocols share.
 
 use serde::Serialize;
 
-/// Of a client library's producer. Records that wait for one partition must not hold up those of another.
+/// The buffer size of a client library's producer. It is large, so that records that wait for one
+/// partition don't block those of another.
 pub(crate) const BUFFERED_BYTES_MAX: u32 = 512 << 20;
 
-/// A protocol.
+/// The protocol and client implementation that carry the benchmark's load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Driver {
+    /// Kafka's protocol on the benchmark's own sockets.
     Kafka,
+    /// corelog's native protocol.
     Native,
-    /// Kafka's protocol by the client library, which finds new leaders and tries again as an
+    /// Kafka's protocol through the client library, which finds new leaders and retries as an
     /// application does.
     Client,
 }
 
 impl Driver {
-    /// As reports name it.
-    pub(crate) fn protocol(self) -> &'static str {
+    /// Returns the driver's name for the title of a report.
+    pub(crate) fn protocol/*>description*/(self) -> &'static str {
         match self {
             Self::Kafka => "Kafka's protocol",
             Self::Native => "the native protocol",
@@ -27,16 +30,17 @@ impl Driver {
     }
 }
 
-/// What became of a request.
+/// The result of one Produce request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum Answer/*>ProduceOutcome*/ {
     Acknowledged,
-    /// In the broker's words.
+    /// The request failed. Holds the name of the broker's error code, or the client library's kind
+    /// of error.
     Refused(String),
 }
 
-/// Settings of a topic or broker that decide when a record survives what.
-const DURABILITY: [&str; 8] = [
+/// The settings of a topic or broker that decide which failures a record survives.
+const DURABILITY/*>DURABILITY_SETTINGS*/: [&str; 8] = [
     "durability",
     "corelog.durability",
     "flush.messages",
@@ -47,12 +51,13 @@ const DURABILITY: [&str; 8] = [
     "log.flush.interval.ms",
 ];
 
-/// A setting as reports tell it, if it is one of those.
-pub(crate) fn durability(
-    whose: &str,
+/// Returns a setting's label and value for the report, or `None` if it is unset or doesn't affect
+/// durability. `scope` is `topic` or `broker`.
+pub(crate) fn durability/*>durability_entry*/(
+    scope: &str,
     name: &str,
     value: Option<String>,
 ) -> Option<(String, String)> {
     let value = value.filter(|_| DURABILITY.contains(&name))?;
-    Some((format!("{whose} {name}"), value))
+    Some((format!("{scope} {name}"), value))
 }

@@ -1,4 +1,4 @@
-//! report.html: one file, nothing from outside.
+//! Renders report.html, a single file without external resources.
 
 use serde_json::Value;
 
@@ -9,13 +9,16 @@ use crate::tally::SLOT;
 use crate::totals::Totals;
 use crate::{Outcome, Summary};
 
-/// Steps of a curve to each halving of what is above.
-const TICKS: u32 = 8;
-/// Points of a timeline; a longer one is drawn from the slowest of each of so many parts.
+/// The points of a percentile curve for each halving of the distance to 100 %.
+const TICKS/*>TICKS_PER_HALF_DISTANCE*/: u32 = 8;
+/// The maximum number of points in the timeline chart. In a longer run, a point shows the slowest
+/// of several slots.
 const TIMELINE_POINTS_MAX: usize = 2_000;
+/// The smallest latency that is plotted. A logarithmic axis can't show 0.
+const PLOTTED_MS_MIN: f64 = 1e-3;
 
-/// The facts that a report shows, each with its place in the settings of result.json.
-const LOAD: [(&str, &str); 10] = [
+/// The settings that a report shows: a label, and a JSON pointer into the settings of result.json.
+const LOAD/*>LOAD_FACTS*/: [(&str, &str); 10] = [
     ("mode", "/mode"),
     ("seconds", "/duration_s"),
     ("security protocol", "/target/security_protocol"),
@@ -27,8 +30,8 @@ const LOAD: [(&str, &str); 10] = [
     ("producers", "/load/connections"),
     ("consumers", "/load/consumers"),
 ];
-/// The same for env.json.
-const HOST: [(&str, &str); 6] = [
+/// The properties of the host that a report shows: a label, and a JSON pointer into env.json.
+const HOST/*>HOST_FACTS*/: [(&str, &str); 6] = [
     ("CPU", "/cpu/model"),
     ("CPUs allowed", "/cpu/allowed"),
     ("governor", "/cpu/governor"),
@@ -37,6 +40,7 @@ const HOST: [(&str, &str); 6] = [
     ("kernel", "/kernel/version"),
 ];
 
+/// The CSS of every report.
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:900px;margin:2em auto;\
     padding:0 1em;color:#222}svg{width:100%;height:auto;font:11px system-ui,sans-serif}\
     .grid{stroke:#ddd;fill:none}.line{fill:none;stroke-width:1.6}.x{text-anchor:middle}\
@@ -45,8 +49,8 @@ const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:900px;mar
     td:first-child,th:first-child,.facts td{text-align:left}pre{background:#f5f5f5;padding:.8em;\
     white-space:pre-wrap;overflow-wrap:anywhere;font-size:12px}.bad{color:#b00020;font-weight:600}";
 
-/// A page with this body.
-pub(crate) fn page(title: &str, body: &str) -> String {
+/// Returns a complete HTML document. Escapes `title`, but not `body`.
+pub(crate) fn page/*>render_page*/(title: &str, body: &str) -> String {
     let title = escape(title);
     format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<title>{title}</title>\n\
@@ -54,8 +58,8 @@ pub(crate) fn page(title: &str, body: &str) -> String {
     )
 }
 
-/// The report of one run.
-pub(crate) fn of_run(outcome: &Outcome, totals: &Totals, environment: &Value) -> String {
+/// Renders the report.html of one run.
+pub(crate) fn of_run/*>render_run*/(outcome: &Outcome, totals: &Totals, environment: &Value) -> String {
     let mut body = verdict(outcome);
     body += &summaries(outcome);
     let curves = curves(&[
@@ -94,8 +98,9 @@ pub(crate) fn of_run(outcome: &Outcome, totals: &Totals, environment: &Value) ->
     page(&format!("{topic} at {rate}/s, {protocol}"), &body)
 }
 
-fn verdict(outcome: &Outcome) -> String {
-    let mut text = if outcome.valid {
+/// Renders whether the run is valid, its throughput, and its notes.
+fn verdict/*>render_verdict*/(outcome: &Outcome) -> String {
+    let mut html = if outcome.valid {
         "<p>Valid.</p>\n".to_owned()
     } else {
         format!(
@@ -103,7 +108,7 @@ fn verdict(outcome: &Outcome) -> String {
             escape(&outcome.reasons.join("; "))
         )
     };
-    text += &format!(
+    html += &format!(
         "<p>{:.0} records/s, {:.1} MB/s; read {:.0} records/s, {:.1} MB/s.</p>\n",
         outcome.rate_per_s,
         outcome.bytes_per_s / 1e6,
@@ -111,12 +116,13 @@ fn verdict(outcome: &Outcome) -> String {
         outcome.counted.read_bytes_per_s / 1e6
     );
     for note in &outcome.notes {
-        text += &format!("<p>Note: {}.</p>\n", escape(note));
+        html += &format!("<p>Note: {}.</p>\n", escape(note));
     }
-    text
+    html
 }
 
-fn summaries(outcome: &Outcome) -> String {
+/// Renders a table with the percentiles of each measured latency.
+fn summaries/*>render_latency_table*/(outcome: &Outcome) -> String {
     let rows = [
         ("publish", outcome.publish_latency_us),
         ("end to end", outcome.end_to_end_latency_us),
@@ -124,19 +130,19 @@ fn summaries(outcome: &Outcome) -> String {
         ("send lag", outcome.send_lag_us),
         ("fetch", outcome.fetch_time_us),
     ];
-    let mut text = "<table><tr><th>&micro;s</th><th>p50</th><th>p90</th><th>p99</th>\
+    let mut html = "<table><tr><th>&micro;s</th><th>p50</th><th>p90</th><th>p99</th>\
         <th>p99.9</th><th>p99.99</th><th>max</th><th>samples</th></tr>\n"
         .to_owned();
     for (name, summary) in rows {
         if let Some(summary) = summary {
-            text += &row(name, &summary);
+            html += &row(name, &summary);
         }
     }
-    end_latencies(&text)
+    end_latencies(&html)
 }
 
-/// Closes a table of percentiles, and explains its gaps.
-pub(crate) fn end_latencies(table: &str) -> String {
+/// Closes an HTML table of percentiles, and adds a note if some lack enough samples.
+pub(crate) fn end_latencies/*>close_latency_table*/(table: &str) -> String {
     if table.contains("&ndash;") {
         format!(
             "{table}</table>\n<p>Note: {}.</p>\n",
@@ -147,7 +153,8 @@ pub(crate) fn end_latencies(table: &str) -> String {
     }
 }
 
-fn row(name: &str, summary: &Summary) -> String {
+/// Renders a table row with the percentiles, maximum and sample count of `summary`.
+fn row/*>render_latency_row*/(name: &str, summary: &Summary) -> String {
     let cell = |value: Option<f64>| match value {
         Some(value) => format!("<td>{value:.1}</td>"),
         None => "<td>&ndash;</td>".to_owned(),
@@ -160,12 +167,13 @@ fn row(name: &str, summary: &Summary) -> String {
     )
 }
 
-/// Latency by percentile, of histograms that are not empty.
-pub(crate) fn curves(all: &[(&str, &Times)]) -> Chart {
-    let filled = all.iter().filter(|(_, times)| !times.is_empty());
-    let series = filled.map(|(name, times)| Series {
+/// Returns a chart of latency by percentile, with a curve for each named histogram that has
+/// samples.
+pub(crate) fn curves/*>percentile_chart*/(histograms: &[(&str, &Times)]) -> Chart {
+    let non_empty = histograms.iter().filter(|(_, latencies)| !latencies.is_empty());
+    let series = non_empty.map(|(name, latencies)| Series {
         name: (*name).to_owned(),
-        points: curve(times),
+        points: curve(latencies),
         joined: true,
     });
     Chart {
@@ -182,33 +190,36 @@ pub(crate) fn curves(all: &[(&str, &Times)]) -> Chart {
     }
 }
 
-fn curve(times: &Times) -> Vec<Point> {
-    let samples = times.len();
-    let last = 1.0 - 1.0 / samples as f64;
-    let steps = times.iter_quantiles(TICKS);
-    let each = steps.map(|step| {
-        let part = step.quantile_iterated_to().min(last);
+/// Returns the points of a curve of latency, in milliseconds, over the quantile.
+fn curve/*>percentile_points*/(latencies: &Times) -> Vec<Point> {
+    let samples = latencies.len();
+    // The percentile axis never reaches 1, so the slowest sample is drawn just below it.
+    let quantile_max = 1.0 - 1.0 / samples as f64;
+    let steps = latencies.iter_quantiles(TICKS);
+    let points = steps.map(|step| {
+        let quantile = step.quantile_iterated_to().min(quantile_max);
         Point {
-            x: part,
-            y: (step.value_iterated_to() as f64 / 1e6).max(1e-3),
-            weak: !is_told(samples, part),
+            x: quantile,
+            y: (step.value_iterated_to() as f64 / 1e6).max(PLOTTED_MS_MIN),
+            weak: !is_told(samples, quantile),
         }
     });
-    each.collect()
+    points.collect()
 }
 
-fn timeline(totals: &Totals) -> Chart {
+/// Returns a chart of the highest publish latency over time.
+fn timeline/*>timeline_chart*/(totals: &Totals) -> Chart {
     let slots: Vec<(u64, f64)> = totals
         .slots
         .iter()
         .map(|(number, slot)| (*number, slot.slowest.as_secs_f64() * 1e3))
         .collect();
-    let part = slots.len().div_ceil(TIMELINE_POINTS_MAX).max(1);
-    let points = slots.chunks(part).filter_map(|part| {
-        let slowest = part.iter().map(|(_, ms)| *ms).fold(0.0, f64::max);
+    let slots_per_point = slots.len().div_ceil(TIMELINE_POINTS_MAX).max(1);
+    let points = slots.chunks(slots_per_point).filter_map(|chunk| {
+        let slowest = chunk.iter().map(|(_, ms)| *ms).fold(0.0, f64::max);
         Some(Point {
-            x: part.first()?.0 as f64 * SLOT.as_secs_f64(),
-            y: slowest.max(1e-3),
+            x: chunk.first()?.0 as f64 * SLOT.as_secs_f64(),
+            y: slowest.max(PLOTTED_MS_MIN),
             weak: false,
         })
     });
@@ -230,9 +241,10 @@ fn timeline(totals: &Totals) -> Chart {
     }
 }
 
-fn details(outcome: &Outcome, environment: &Value) -> String {
+/// Renders the sections on the generator, command, durability, load and host.
+fn details/*>render_details*/(outcome: &Outcome, environment: &Value) -> String {
     let generator = &outcome.generator;
-    let mut text = format!(
+    let mut html = format!(
         "<h2>Generator</h2>\n<p>Reading the clock {} ns, counting a time {} ns, preparing a request \
          {} ns; {} &micro;s of CPU for each request. A request is late from {} &micro;s on.</p>\n",
         generator.overhead.clock_ns,
@@ -242,16 +254,16 @@ fn details(outcome: &Outcome, environment: &Value) -> String {
         generator.late_after_us
     );
     let command = escape(&outcome.command.join(" "));
-    text += &format!("<h2>Command</h2>\n<pre>{command}</pre>\n");
+    html += &format!("<h2>Command</h2>\n<pre>{command}</pre>\n");
     let durability = outcome.durability.iter();
     let durability: Vec<String> = durability.map(|(name, value)| fact(name, value)).collect();
-    let parts = [
-        ("Durability, as the cluster says", durability),
+    let sections = [
+        ("Durability, as the cluster reports it", durability),
         ("Load", facts(&serde_json::json!(outcome.settings), &LOAD)),
         ("Host of the generator", facts(environment, &HOST)),
     ];
-    for (title, rows) in parts {
-        text += &if rows.is_empty() {
+    for (title, rows) in sections {
+        html += &if rows.is_empty() {
             format!("<h2>{title}</h2>\n<p>Not known.</p>\n")
         } else {
             format!(
@@ -260,14 +272,14 @@ fn details(outcome: &Outcome, environment: &Value) -> String {
             )
         };
     }
-    text + "<p>Beside this file, result.json has all settings, and env.json has more about the host.</p>\n"
+    html + "<p>Beside this file, result.json has all settings, and env.json has more about the host.</p>\n"
 }
 
-/// A row for each fact that is known.
-fn facts(all: &Value, shown: &[(&str, &str)]) -> Vec<String> {
+/// Renders a table row for each label in `shown` whose JSON pointer has a value in `json`.
+fn facts/*>render_fact_rows*/(json: &Value, shown: &[(&str, &str)]) -> Vec<String> {
     let rows = shown
         .iter()
-        .filter_map(|(name, place)| match all.pointer(place)? {
+        .filter_map(|(name, pointer)| match json.pointer(pointer)? {
             Value::Null => None,
             Value::String(text) => Some(fact(name, text)),
             other => Some(fact(name, &other.to_string())),
@@ -275,7 +287,8 @@ fn facts(all: &Value, shown: &[(&str, &str)]) -> Vec<String> {
     rows.collect()
 }
 
-fn fact(name: &str, value: &str) -> String {
+/// Renders a table row with a name and a value.
+fn fact/*>render_fact_row*/(name: &str, value: &str) -> String {
     format!(
         "<tr><td>{}</td><td>{}</td></tr>\n",
         escape(name),

@@ -1,4 +1,4 @@
-//! The generator against brokers whose answers are known.
+//! Tests of the load generator, against fake brokers with known response times.
 
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -46,12 +46,14 @@ pub(crate) fn settings(sink: &Sink, dir: &TempDir, rate: Rate) -> Settings {
     }
 }
 
+/// Runs the benchmark against a fake broker, with settings adjusted by `change`. Returns the
+/// outcome and the output directory.
 pub(crate) fn measure(
-    answer_at: Option<AnswerAt>,
+    respond_at: Option<AnswerAt>,
     rate: Rate,
     change: impl FnOnce(&mut Settings),
 ) -> (Outcome, TempDir) {
-    let sink = Sink::start(answer_at).unwrap();
+    let sink = Sink::start(respond_at).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(&sink, &dir, rate);
     change(&mut settings);
@@ -59,21 +61,23 @@ pub(crate) fn measure(
     (outcome, dir)
 }
 
-/// In milliseconds, of a distribution that ends at 1 s or before. It is never much less; more of it,
-/// up to 100 ms, is what a machine adds that also does other things.
-pub(crate) fn near(micros: Option<f64>, expected: f64) -> Result<(), String> {
-    let ms = micros.expect("there are samples enough") / 1e3;
-    if (expected - 30.0..=expected + 100.0).contains(&ms) {
+/// Checks that a latency of up to a second is near `expected_ms`. It may be 30 ms lower, or 100 ms
+/// higher, because a busy machine adds delay.
+pub(crate) fn near/*>check_near*/(micros: Option<f64>, expected_ms: f64) -> Result<(), String> {
+    let ms = micros.expect("there are enough samples") / 1e3;
+    if (expected_ms - 30.0..=expected_ms + 100.0).contains(&ms) {
         Ok(())
     } else {
-        Err(format!("{ms} is not near {expected}"))
+        Err(format!("{ms} is not near {expected_ms}"))
     }
 }
 
-/// A machine that is busy elsewhere delays sender and fake broker alike, which the benchmark rightly
-/// reports. A report that is wrong by itself is wrong each time. They wait most of their time, so the
-/// cases run beside each other at first, and then each by itself.
-pub(crate) fn one_of_three<T: Copy + Send + Sync>(
+/// Asserts that `measurement` succeeds for each case in at least one of three tries.
+///
+/// A busy machine delays both the generator and the fake broker, which the benchmark rightly
+/// reports. A real bug fails every try. The cases mostly wait, so their first tries run in
+/// parallel. Retries run alone.
+pub(crate) fn one_of_three/*>assert_passes_in_three_tries*/<T: Copy + Send + Sync>(
     cases: &[T],
     measurement: fn(T) -> Result<(), String>,
 ) {
@@ -84,14 +88,14 @@ pub(crate) fn one_of_three<T: Copy + Send + Sync>(
         ended.collect()
     });
     for (case, first) in cases.iter().zip(first) {
-        let again = std::iter::repeat_with(|| measurement(*case)).take(2);
-        let all = std::iter::once(first).chain(again);
-        let failures: Vec<String> = all.map_while(Result::err).collect();
+        let retries = std::iter::repeat_with(|| measurement(*case)).take(2);
+        let attempts = std::iter::once(first).chain(retries);
+        let failures: Vec<String> = attempts.map_while(Result::err).collect();
         assert!(failures.len() < 3, "{failures:?}");
     }
 }
 
-/// The broker answers only every second, so latencies are even between 0 and 1 s.
+/// The broker responds only once per second, so latencies are uniform between 0 and 1 s.
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn known_delays_are_reported() {
@@ -102,13 +106,13 @@ fn known_delays_are_reported() {
     ];
     one_of_three(&cases, |(driver, arrivals)| {
         const TICK: u64 = 1_000_000_000;
-        let answer_at: AnswerAt = Arc::new(|came: Monotonic| Monotonic((came.0 / TICK + 1) * TICK));
+        let respond_at: AnswerAt = Arc::new(|arrival: Monotonic| Monotonic((arrival.0 / TICK + 1) * TICK));
         let rate = Rate::PerSecond(6000.0);
-        let (outcome, _dir) = measure(Some(answer_at), rate, |settings| {
+        let (outcome, _dir) = measure(Some(respond_at), rate, |settings| {
             settings.target.driver = driver;
             settings.load.arrivals = arrivals;
             settings.load.connections = 2;
-            // What the window's first answers are for was all sent at the full rate.
+            // The first responses in the window then cover a whole second at the full rate.
             settings.warmup = Duration::from_secs(1);
         });
         let publish = outcome.publish_latency_us.unwrap();
@@ -127,24 +131,24 @@ fn known_delays_are_reported() {
     });
 }
 
-/// For half a second of two nothing is answered. A closed loop would see one slow request; here
-/// every request that was meant to start in that time is slow: a quarter of all, evenly up to 500 ms.
+/// The broker stalls for 0.5 s of 2 s. A closed loop would see one slow request. Here every request
+/// scheduled in that time is slow: a quarter of all, uniformly up to 500 ms.
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_stall_hits_every_request_that_fell_into_it() {
     one_of_three(&[Driver::Kafka, Driver::Native], |driver| {
         let first = OnceLock::new();
-        let answer_at: AnswerAt = Arc::new(move |came| {
-            let from = *first.get_or_init(|| came) + Duration::from_secs(1);
+        let respond_at: AnswerAt = Arc::new(move |arrival| {
+            let from = *first.get_or_init(|| arrival) + Duration::from_secs(1);
             let until = from + Duration::from_millis(500);
-            if (from..until).contains(&came) {
+            if (from..until).contains(&arrival) {
                 until
             } else {
-                came
+                arrival
             }
         });
         let rate = Rate::PerSecond(6000.0);
-        let (outcome, _dir) = measure(Some(answer_at), rate, |settings| {
+        let (outcome, _dir) = measure(Some(respond_at), rate, |settings| {
             settings.target.driver = driver;
         });
         let publish = outcome.publish_latency_us.unwrap();
@@ -153,13 +157,13 @@ fn a_stall_hits_every_request_that_fell_into_it() {
         near(publish.p99, 480.0)?;
         near(Some(publish.max), 500.0)?;
         near(Some(outcome.stalls.longest_ms * 1e3), 500.0)?;
-        // The generator was not at fault: it has sent in time all the while.
+        // The generator was not the cause: it sent on time throughout.
         near(outcome.send_lag_us.unwrap().p50, 0.0)
     });
 }
 
 #[test]
-fn a_run_leaves_its_folder() {
+fn a_run_leaves_its_folder/*>a_run_writes_its_output_directory*/() {
     let (outcome, dir) = measure(None, Rate::PerSecond(2000.0), |settings| {
         settings.duration = Duration::from_secs(2);
         settings.load.batch = 10;
@@ -190,16 +194,16 @@ fn a_run_leaves_its_folder() {
 
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
-fn the_closed_loop_keeps_so_many_in_flight() {
+fn the_closed_loop_keeps_so_many_in_flight/*>the_closed_loop_keeps_a_fixed_number_in_flight*/() {
     const WAIT: Duration = Duration::from_millis(20);
-    let answer_at: AnswerAt = Arc::new(|came| came + WAIT);
-    let (outcome, _dir) = measure(Some(answer_at), Rate::Max, |settings| {
+    let respond_at: AnswerAt = Arc::new(|arrival| arrival + WAIT);
+    let (outcome, _dir) = measure(Some(respond_at), Rate::Max, |settings| {
         settings.duration = Duration::from_secs(2);
     });
     // Four in flight, each for 20 ms or a little more.
-    let most = 4.0 / WAIT.as_secs_f64();
-    assert!(outcome.rate_per_s <= most * 1.02, "{}", outcome.rate_per_s);
-    assert!(outcome.rate_per_s >= most * 0.5, "{}", outcome.rate_per_s);
+    let rate_max = 4.0 / WAIT.as_secs_f64();
+    assert!(outcome.rate_per_s <= rate_max * 1.02, "{}", outcome.rate_per_s);
+    assert!(outcome.rate_per_s >= rate_max * 0.5, "{}", outcome.rate_per_s);
     assert!(outcome.valid, "{:?}", outcome.reasons);
     assert!(
         outcome
@@ -218,13 +222,13 @@ fn what_was_measured_before_a_stop_is_kept() {
     settings.duration = Duration::from_secs(3600);
     let stop = Stop::default();
     let mut seconds = 0;
-    let mut say = |_: &str| {
+    let mut on_progress = |_: &str| {
         seconds += 1;
         if seconds == 2 {
             stop.request();
         }
     };
-    let outcome = run(&settings, &[], &stop, &mut say).unwrap();
+    let outcome = run(&settings, &[], &stop, &mut on_progress).unwrap();
     assert!(!outcome.valid);
     assert!(
         outcome.reasons[0].starts_with("interrupted"),
@@ -251,7 +255,7 @@ fn without_acknowledgements_the_kernel_counts() {
     assert!(outcome.notes.iter().any(|note| note.contains("acks=0")));
 }
 
-/// Batches of changing length, and what the protocol does not have.
+/// Compressed batches vary in length, and the native protocol has no `acks=0`.
 #[test]
 fn the_native_driver_compresses_and_refuses_acks_0() {
     let (outcome, _dir) = measure(None, Rate::PerSecond(500.0), |settings| {
@@ -272,18 +276,18 @@ fn the_native_driver_compresses_and_refuses_acks_0() {
 }
 
 #[test]
-fn a_sweep_leaves_a_folder_a_rate() {
+fn a_sweep_leaves_a_folder_a_rate/*>a_sweep_writes_a_directory_per_rate*/() {
     let sink = Sink::start(None).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(&sink, &dir, Rate::Max);
     settings.duration = Duration::from_secs(1);
     let rates = Rates::Listed(vec![400.0, 200.0]);
     let swept = sweep(&settings, &rates, &[], &Stop::default(), &mut |_| {}).unwrap();
-    let asked = swept.points.iter().map(|point| point.requested_rate_per_s);
-    // A rate that was spoilt was tried again.
-    let mut asked: Vec<f64> = asked.collect();
-    asked.dedup();
-    assert_eq!(asked, [200.0, 400.0]);
+    let requested = swept.points.iter().map(|point| point.requested_rate_per_s);
+    // A rate appears twice if its first run was invalid.
+    let mut requested: Vec<f64> = requested.collect();
+    requested.dedup();
+    assert_eq!(requested, [200.0, 400.0]);
     for point in &swept.points {
         assert!(dir.path().join(&point.folder).join("result.json").exists());
         let samples = point.publish_latency_us.unwrap().samples as f64;

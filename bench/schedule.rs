@@ -1,52 +1,58 @@
-//! When requests are meant to start.
+//! The intended start times of requests in an open loop.
 
 use corelog_base::{Monotonic, Random};
 
 use crate::Arrivals;
 
-/// The starts of one worker's requests, ascending, without end. Workers that share a rate have
-/// schedules that interleave: together they are as even, or as random, as one would be.
+/// The endless, ascending sequence of intended start times of one worker's requests.
+///
+/// The schedules of workers that share a rate interleave. Together they are as uniform, or as
+/// random, as a single schedule would be.
 #[derive(Debug)]
-pub(crate) struct Schedule {
+pub(crate) struct Schedule/*>RequestSchedule*/ {
     start: Monotonic,
-    /// Nanoseconds from one start to the next, on average.
-    gap: f64,
-    /// Nanoseconds from `start` to the next.
-    next: f64,
-    kind: Kind,
+    /// The mean time between two requests of this worker.
+    gap/*>mean_gap_ns*/: f64,
+    /// The time from `start` to the next request.
+    next/*>next_ns*/: f64,
+    kind/*>arrivals*/: Kind,
 }
 
+/// The state that generates the gaps between requests.
 #[derive(Debug)]
-enum Kind {
-    /// Counts, so that no rounding adds up.
+enum Kind/*>ArrivalProcess*/ {
+    /// Equal gaps. Each start is computed from a count, so that rounding errors don't add up.
     Uniform {
-        first: f64,
+        /// The time from the schedule's start to the first request. It staggers the workers.
+        first/*>first_ns*/: f64,
+        /// The number of start times generated so far.
         count: u64,
     },
+    /// Exponentially distributed gaps.
     Poisson(Random),
 }
 
-/// One worker among those that share a rate.
+/// Identifies one worker among those that share a request rate equally.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Share {
-    pub index: usize,
-    pub of: usize,
+pub(crate) struct Share/*>RateShare*/ {
+    pub index/*>worker_index*/: usize,
+    pub of/*>worker_count*/: usize,
 }
 
 impl Schedule {
-    /// `per_s` is the rate of all workers together.
+    /// Creates one worker's schedule. `per_s` is the request rate of all workers together.
     pub(crate) fn new(arrivals: Arrivals, per_s: f64, share: Share, start: Monotonic) -> Self {
-        let gap = 1e9 / per_s * share.of as f64;
+        let mean_gap_ns = 1e9 / per_s * share.of as f64;
         let mut schedule = Self {
             start,
-            gap,
+            gap: mean_gap_ns,
             next: 0.0,
             kind: match arrivals {
                 Arrivals::Uniform => Kind::Uniform {
-                    first: gap * share.index as f64 / share.of as f64,
+                    first: mean_gap_ns * share.index as f64 / share.of as f64,
                     count: 0,
                 },
-                // A seed for each worker; the run's own, so that runs are alike.
+                // Each worker has its own fixed seed, so that all runs have the same schedule.
                 Arrivals::Poisson => Kind::Poisson(Random::new(share.index as u64 + 1)),
             },
         };
@@ -54,11 +60,12 @@ impl Schedule {
         schedule
     }
 
-    /// The next start.
+    /// Returns the intended start of the next request.
     pub(crate) fn peek(&self) -> Monotonic {
         Monotonic(self.start.0.saturating_add(self.next as u64))
     }
 
+    /// Moves on to the following request.
     pub(crate) fn advance(&mut self) {
         match &mut self.kind {
             Kind::Uniform { first, count } => {
@@ -66,7 +73,8 @@ impl Schedule {
                 *count += 1;
             }
             Kind::Poisson(random) => {
-                // 53 bits, above 0 and up to 1.
+                // Draw from (0, 1] with the 53 bits of an `f64`. The negated logarithm of such a
+                // number is exponentially distributed.
                 let uniform = ((random.next_u64() >> 11) + 1) as f64 / (1u64 << 53) as f64;
                 self.next -= uniform.ln() * self.gap;
             }
@@ -79,38 +87,38 @@ mod tests {
     use super::*;
 
     fn starts(arrivals: Arrivals, per_s: f64, workers: usize, until: u64) -> Vec<u64> {
-        let mut all = Vec::new();
+        let mut starts_ns = Vec::new();
         for index in 0..workers {
             let share = Share { index, of: workers };
             let mut schedule = Schedule::new(arrivals, per_s, share, Monotonic(1000));
             while schedule.peek() < Monotonic(1000 + until) {
-                all.push(schedule.peek().0 - 1000);
+                starts_ns.push(schedule.peek().0 - 1000);
                 schedule.advance();
             }
         }
-        all.sort_unstable();
-        all
+        starts_ns.sort_unstable();
+        starts_ns
     }
 
     #[test]
     fn uniform_starts_are_even_over_all_workers() {
-        let all = starts(Arrivals::Uniform, 3000.0, 3, 1_000_000_000);
-        assert_eq!(all.len(), 3000);
-        assert_eq!(all[0], 0);
-        for pair in all.windows(2) {
+        let starts_ns = starts(Arrivals::Uniform, 3000.0, 3, 1_000_000_000);
+        assert_eq!(starts_ns.len(), 3000);
+        assert_eq!(starts_ns[0], 0);
+        for pair in starts_ns.windows(2) {
             assert!((333_332..=333_334).contains(&(pair[1] - pair[0])));
         }
     }
 
     #[test]
     fn poisson_gaps_have_the_mean_and_the_spread_of_an_exponential() {
-        let all = starts(Arrivals::Poisson, 10_000.0, 2, 10_000_000_000);
-        let count = all.len() as f64;
+        let starts_ns = starts(Arrivals::Poisson, 10_000.0, 2, 10_000_000_000);
+        let count = starts_ns.len() as f64;
         assert!(
             (count - 100_000.0).abs() < 4.0 * 100_000f64.sqrt(),
             "{count}"
         );
-        let gaps: Vec<f64> = all.windows(2).map(|p| (p[1] - p[0]) as f64).collect();
+        let gaps: Vec<f64> = starts_ns.windows(2).map(|p| (p[1] - p[0]) as f64).collect();
         let mean = gaps.iter().sum::<f64>() / gaps.len() as f64;
         let square = gaps.iter().map(|gap| (gap - mean).powi(2)).sum::<f64>();
         let deviation = (square / gaps.len() as f64).sqrt();

@@ -1,4 +1,4 @@
-//! What a run is asked to do.
+//! The settings of a benchmark run, and their validation.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,103 +11,112 @@ use serde::Serialize;
 
 use crate::{Driver, During, Error};
 
-/// The value must hold the run's number and the send time.
-pub(crate) const SIZE_BYTES_MIN: usize = 16;
-const SIZE_BYTES_MAX: usize = 64 << 20;
+/// The smallest size of a record's value, which must hold the run id and the send time.
+pub(crate) const SIZE_BYTES_MIN/*>VALUE_BYTES_MIN*/: usize = 16;
+/// The limit on a key, on a value, and on all keys and values of a batch together.
+const SIZE_BYTES_MAX/*>PAYLOAD_BYTES_MAX*/: usize = 64 << 20;
+/// The highest rate that may be requested, in records per second.
 const RATE_MAX: f64 = 1e9;
+/// The limit on a run's length, including its warm-up.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// One run.
+/// The configuration of one benchmark run.
 #[derive(Clone, Debug, Serialize)]
-pub struct Settings {
+pub struct Settings/*>RunSettings*/ {
     pub target: Target,
     pub load: Load,
     pub mode: Mode,
+    /// The length of the measurement window, which follows the warm-up.
     #[serde(rename = "duration_s", serialize_with = "seconds")]
     pub duration: Duration,
-    /// What is scheduled in this time after the start is sent, but not measured.
+    /// The time at the start during which requests are sent but not measured.
     #[serde(rename = "warmup_s", serialize_with = "seconds")]
     pub warmup: Duration,
-    /// The CPUs of the generator's threads, by turns; anywhere if empty.
+    /// The CPUs to which the generator's threads are pinned, round-robin. If empty, they are not
+    /// pinned.
     pub pin: Vec<usize>,
-    /// What is done to the cluster meanwhile.
+    /// A command that disturbs the cluster during the measurement.
     pub during: Option<During>,
-    /// The folder for the results; made if need be.
+    /// The directory for the results. It is created if it is missing.
     pub out: PathBuf,
 }
 
-/// Who is measured.
+/// The cluster and topic to measure, and how to connect to them.
 #[derive(Clone, Debug, Serialize)]
-pub struct Target {
+pub struct Target/*>BenchTarget*/ {
     pub driver: Driver,
     pub bootstrap: Vec<String>,
     pub topic: String,
-    /// The topic is created with so many if it does not exist; of a larger one the first are used.
+    /// The number of partitions to use, counted from partition 0. A missing topic is created with
+    /// this many.
     pub partitions: i32,
-    /// The replicas that the topic must have, or is created with; any number if None.
+    /// The replication factor that the topic must have, or is created with. `None` accepts any.
     pub replicas: Option<i16>,
-    /// After so long without an answer, a client library asks again.
+    /// How long a client library waits for a response before it retries.
     #[serde(rename = "request_timeout_s", serialize_with = "seconds")]
     pub request_timeout: Duration,
-    /// Reports tell only its protocol.
+    /// The TLS and SASL settings. Reports show only the name of the security protocol.
     #[serde(rename = "security_protocol", serialize_with = "protocol")]
     pub security: Security,
 }
 
 impl Target {
-    /// Refuses a topic on which a run would measure something else than was asked for. `replicas` is None if the
-    /// cluster doesn't tell.
+    /// Refuses a topic that has too few partitions or a different replication factor than
+    /// requested. `replicas` is `None` if the cluster doesn't report it.
     pub(crate) fn check_topic(
         &self,
         partitions: usize,
         replicas: Option<i16>,
     ) -> Result<(), Error> {
-        let differs = match replicas.zip(self.replicas) {
-            _ if i32::try_from(partitions).is_ok_and(|has| has < self.partitions) => {
+        let difference = match replicas.zip(self.replicas) {
+            _ if i32::try_from(partitions).is_ok_and(|actual| actual < self.partitions) => {
                 format!("{partitions} partitions, not {}", self.partitions)
             }
-            Some((has, asked)) if has != asked => {
-                format!("a replication factor of {has}, not {asked}")
+            Some((actual, requested)) if actual != requested => {
+                format!("a replication factor of {actual}, not {requested}")
             }
             _ => return Ok(()),
         };
         let name = &self.topic;
         Err(Error::usage(format!(
-            "topic '{name}' has {differs}: name a new topic with --topic"
+            "topic '{name}' has {difference}: name a new topic with --topic"
         )))
     }
 }
 
-fn protocol<S: serde::Serializer>(security: &Security, out: S) -> Result<S::Ok, S::Error> {
-    out.collect_str(&security.protocol())
+fn protocol/*>serialize_security_protocol*/<S: serde::Serializer>(security: &Security, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&security.protocol())
 }
 
-/// What is written, and how.
+/// The shape of the load: rate, record sizes, batching and connections.
 #[derive(Clone, Debug, Serialize)]
-pub struct Load {
+pub struct Load/*>LoadSettings*/ {
     pub rate: Rate,
     pub arrivals: Arrivals,
     pub acks: Acks,
-    /// Bytes of a record's value: 16 or more.
+    /// The size of a record's value in bytes, at least 16.
     pub size: usize,
-    /// Bytes of a record's key; 0 is no key.
+    /// The size of a record's key, or 0 for no key.
     pub key_bytes: usize,
-    /// Records of a batch; a request carries one batch.
+    /// The number of records per batch. A request carries one batch.
     pub batch: usize,
     #[serde(serialize_with = "shown")]
     pub compression: Codec,
-    /// Connections that produce, at least one for each broker that leads a partition.
+    /// The number of producing connections. Each broker that leads a partition gets at least one.
     pub connections: usize,
-    /// Requests that a connection has in flight when the rate is `max`.
+    /// The number of requests in flight per connection when the rate is `max`.
     pub in_flight: usize,
-    /// Connections that consume, at least one for each broker that leads a partition.
+    /// The number of consuming connections. Each broker that leads a partition gets at least one.
     pub consumers: usize,
 }
 
-/// Records a second, or as many as the broker takes with so many requests in flight.
+/// How fast the benchmark produces.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Rate {
+pub enum Rate/*>ProduceRate*/ {
+    /// A fixed number of records per second (open loop).
     PerSecond(f64),
+    /// The highest rate that the broker accepts with a fixed number of requests in flight (closed
+    /// loop).
     Max,
 }
 
@@ -125,7 +134,7 @@ impl FromStr for Rate {
         if rate > 0.0 && rate <= RATE_MAX {
             Ok(Self::PerSecond(rate))
         } else {
-            Err(format!("a rate is above 0 and at most {RATE_MAX}"))
+            Err(format!("a rate must be above 0 and at most {RATE_MAX}"))
         }
     }
 }
@@ -140,25 +149,25 @@ impl fmt::Display for Rate {
 }
 
 impl Serialize for Rate {
-    fn serialize<S: serde::Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::PerSecond(rate) => out.serialize_f64(*rate),
-            Self::Max => out.serialize_str("max"),
+            Self::PerSecond(rate) => serializer.serialize_f64(*rate),
+            Self::Max => serializer.serialize_str("max"),
         }
     }
 }
 
-/// How the starts of requests are spaced.
+/// The distribution of the gaps between the starts of requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Arrivals {
-    /// Evenly.
+    /// Equal gaps.
     Uniform,
-    /// As independent callers come: exponential gaps.
+    /// Exponentially distributed gaps, as from independent callers.
     Poisson,
 }
 
-/// When the broker acknowledges.
+/// The producer's `acks` setting, which decides when the broker acknowledges a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub enum Acks {
     #[serde(rename = "0")]
@@ -170,8 +179,8 @@ pub enum Acks {
 }
 
 impl Acks {
-    /// Kafka's number.
-    pub(crate) fn number(self) -> i16 {
+    /// Returns the value of the `acks` field in a Produce request.
+    pub(crate) fn number/*>wire_value*/(self) -> i16 {
         match self {
             Self::None => 0,
             Self::Leader => 1,
@@ -180,19 +189,19 @@ impl Acks {
     }
 }
 
-/// Who works.
+/// Selects whether a run produces, consumes or both, and which records it consumes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Mode {
+pub enum Mode/*>RunMode*/ {
     /// Producers only.
     Produce,
-    /// Consumers read what the topic holds at the start, once, as fast as they can.
+    /// Consumers only. They read the topic's existing records once, as fast as they can.
     Consume,
-    /// Producers, and consumers at the end of the log.
+    /// Producers, and consumers that follow the end of the log.
     Both,
-    /// Consumers at the end of the log, of records that a producing run of another process writes.
+    /// Consumers only. They follow the end of the log, while a run in another process produces.
     Tail,
-    /// Producers, and consumers that read what the topic held at the start.
+    /// Producers, and consumers that read the records that existed when the run started.
     CatchUp,
 }
 
@@ -205,65 +214,70 @@ impl Mode {
         self != Self::Produce
     }
 
-    /// Reads what was there before, instead of what comes.
+    /// Returns whether consumers read the records that existed when the run started, instead of new
+    /// ones.
     pub(crate) fn reads_history(self) -> bool {
         matches!(self, Self::Consume | Self::CatchUp)
     }
 }
 
 impl Settings {
+    /// Checks that all settings are in range and compatible.
+    ///
     /// # Errors
-    /// `Usage` for what cannot be run.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    /// `Usage`, with the first rule that is violated.
+    pub(crate) fn check/*>validate*/(&self) -> Result<(), Error> {
         let load = &self.load;
         let sizes = SIZE_BYTES_MIN..=SIZE_BYTES_MAX;
-        let bytes = load.size.saturating_add(load.key_bytes);
+        let record_bytes = load.size.saturating_add(load.key_bytes);
         let refusals = [
             (
                 !sizes.contains(&load.size) || load.key_bytes > SIZE_BYTES_MAX,
-                "a record's value has 16 B to 64 MiB, its key at most 64 MiB",
+                "a record's value must have 16 B to 64 MiB, and its key at most 64 MiB",
             ),
             (
-                load.batch == 0 || bytes.saturating_mul(load.batch) > SIZE_BYTES_MAX,
-                "a batch has at least one record and at most 64 MiB",
+                load.batch == 0 || record_bytes.saturating_mul(load.batch) > SIZE_BYTES_MAX,
+                "a batch must have at least one record and at most 64 MiB",
             ),
             (
                 load.connections == 0 || load.in_flight == 0 || load.consumers == 0,
-                "connections, consumers and requests in flight are at least 1",
+                "connections, consumers and requests in flight must each be at least 1",
             ),
             (
                 self.target.driver == Driver::Native && load.acks == Acks::None,
-                "every native Produce is answered: acks are 1 or all",
+                "the native protocol acknowledges every request: use --acks 1 or --acks all",
             ),
             (
                 self.target.driver == Driver::Client
                     && (self.mode != Mode::Produce || load.rate == Rate::Max),
-                "the client driver only produces, and at a rate: --mode produce --rate PER_S",
+                "the client driver only produces, and needs a fixed rate: use --mode produce --rate PER_S",
             ),
             (
                 self.during.as_ref().is_some_and(|during| {
-                    let never = during.at >= self.duration || !self.mode.produces();
-                    never || during.every.is_some_and(|every| every.is_zero())
+                    let never_runs = during.at >= self.duration || !self.mode.produces();
+                    never_runs || during.every.is_some_and(|every| every.is_zero())
                 }),
-                "a command runs while records are written, and starts before the run ends",
+                "--during needs a mode that produces, a start before the run ends, and a period above 0",
             ),
             (
                 self.target.partitions < 1,
-                "a topic has a partition or more",
+                "a topic needs at least one partition",
             ),
             (
                 self.duration.is_zero() || self.duration + self.warmup > DURATION_MAX,
-                "a run takes above 0 seconds and at most a day",
+                "a run must last more than 0 seconds and at most a day",
             ),
         ];
         match refusals.iter().find(|(refused, _)| *refused) {
-            Some((_, why)) => Err(Error::usage(*why)),
+            Some((_, message)) => Err(Error::usage(*message)),
             None => Ok(()),
         }
     }
 
-    /// Whether a client library carries the load, so that the run outlives a leader. A library sends
-    /// records as they come, so it can't keep a fixed number of requests in flight at rate `max`.
+    /// Returns whether a client library carries the load, so that the run survives a leader change.
+    ///
+    /// A library sends records as they come, so it can't keep a fixed number of requests in flight
+    /// at rate `max`.
     pub(crate) fn follows_leaders(&self) -> bool {
         match self.target.driver {
             Driver::Kafka => false,
@@ -272,7 +286,7 @@ impl Settings {
         }
     }
 
-    /// Requests a second in the open loop.
+    /// Returns the request rate of the open loop, or `None` at rate `max`.
     pub(crate) fn requests_per_s(&self) -> Option<f64> {
         match self.load.rate {
             Rate::PerSecond(rate) => Some(rate / self.load.batch as f64),
@@ -281,22 +295,22 @@ impl Settings {
     }
 }
 
-/// Reads a list of CPUs such as `0,2-3`.
+/// Parses a list of CPUs such as `0,2-3`.
 ///
 /// # Errors
-/// Says what is wrong with the list.
+/// A message for the user that names the invalid part.
 pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
     const CPUS_MAX: usize = 4096;
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let number = |text: &str| {
+        let parse_cpu = |text: &str| {
             let parsed = text.trim().parse::<usize>().ok();
             let parsed = parsed.filter(|cpu| *cpu < CPUS_MAX);
-            parsed.ok_or(format!("'{part}' is no CPU: give a list such as 0,2-3"))
+            parsed.ok_or(format!("'{part}' is not a CPU: give a list such as 0,2-3"))
         };
-        let first = number(first)?;
-        let last = number(last)?;
+        let first = parse_cpu(first)?;
+        let last = parse_cpu(last)?;
         if first > last {
             return Err(format!("'{part}' runs backwards"));
         }
@@ -305,12 +319,12 @@ pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
     Ok(cpus)
 }
 
-pub(crate) fn seconds<S: serde::Serializer>(time: &Duration, out: S) -> Result<S::Ok, S::Error> {
-    out.serialize_f64(time.as_secs_f64())
+pub(crate) fn seconds/*>serialize_seconds*/<S: serde::Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_f64(duration.as_secs_f64())
 }
 
-fn shown<S: serde::Serializer>(codec: &Codec, out: S) -> Result<S::Ok, S::Error> {
-    out.serialize_str(codec.name())
+fn shown/*>serialize_codec_name*/<S: serde::Serializer>(codec: &Codec, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(codec.name())
 }
 
 #[cfg(test)]
@@ -321,12 +335,12 @@ mod tests {
     fn rates_and_cpus() {
         assert_eq!("max".parse(), Ok(Rate::Max));
         assert_eq!("10_000".parse(), Ok(Rate::PerSecond(10_000.0)));
-        for wrong in ["0", "-1", "nan", "inf", "fast"] {
-            assert!(wrong.parse::<Rate>().is_err(), "{wrong}");
+        for invalid in ["0", "-1", "nan", "inf", "fast"] {
+            assert!(invalid.parse::<Rate>().is_err(), "{invalid}");
         }
         assert_eq!(parse_cpus("0,2-4"), Ok(vec![0, 2, 3, 4]));
-        for wrong in ["", "a", "3-1", "1,,2", "99999"] {
-            assert!(parse_cpus(wrong).is_err(), "{wrong}");
+        for invalid in ["", "a", "3-1", "1,,2", "99999"] {
+            assert!(parse_cpus(invalid).is_err(), "{invalid}");
         }
     }
 }

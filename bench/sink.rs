@@ -1,6 +1,8 @@
-//! A broker that keeps nothing: it speaks enough of either protocol to be produced to, and answers
-//! when it is told to. What is measured against it is the generator and the loopback alone; with
-//! answers at known moments, it checks what the generator reports.
+//! A fake broker that discards all records. It implements enough of both protocols to accept
+//! Produce requests.
+//!
+//! A run against it measures only the generator and the loopback interface. With responses at known
+//! times, tests check what the generator reports.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -23,39 +25,44 @@ use corelog_wire::native::{Api, HEADER_BYTES, Header};
 use crate::{Error, Kind, clock, sink_native};
 
 const FRAME_BYTES_MAX: usize = 128 << 20;
+/// The number of partitions that the sink reports for every topic.
 const PARTITIONS: i32 = 64;
-const NODE: i32 = 1;
+const NODE/*>NODE_ID*/: i32 = 1;
 
-/// When a Produce request that came at a moment is answered. Answers keep their order.
-pub(crate) type AnswerAt = Arc<dyn Fn(Monotonic) -> Monotonic + Send + Sync>;
+/// Maps the arrival time of a Produce request to the time of its response. Responses keep their
+/// order.
+pub(crate) type AnswerAt/*>RespondAt*/ = Arc<dyn Fn(Monotonic) -> Monotonic + Send + Sync>;
 
-/// Serves until it is dropped.
+/// A fake broker on a loopback port that acknowledges and discards records. It accepts connections
+/// until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Sink {
+pub(crate) struct Sink/*>SinkBroker*/ {
     address: SocketAddr,
-    ended: Arc<AtomicBool>,
-    accepting: Option<JoinHandle<()>>,
+    /// Makes the accepting thread exit at its next connection.
+    ended/*>stopped*/: Arc<AtomicBool>,
+    accepting/*>accept_thread*/: Option<JoinHandle<()>>,
 }
 
 impl Sink {
-    /// Answers at once without `answer_at`.
-    pub(crate) fn start(answer_at: Option<AnswerAt>) -> Result<Self, Error> {
-        let failed = |error| Error::io("serve the sink")(error);
-        let listener = TcpListener::bind("127.0.0.1:0").map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
-        let ended = Arc::new(AtomicBool::new(false));
-        let told = ended.clone();
+    /// Starts listening on a free loopback port. Without `respond_at`, the sink responds
+    /// immediately.
+    pub(crate) fn start(respond_at: Option<AnswerAt>) -> Result<Self, Error> {
+        let io_error = |error| Error::io("serve the sink")(error);
+        let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error)?;
+        let address = listener.local_addr().map_err(io_error)?;
+        let stopped = Arc::new(AtomicBool::new(false));
+        let stop_flag = stopped.clone();
         let accept = move || {
             let streams = listener.incoming().map_while(Result::ok);
-            for stream in streams.take_while(|_| !told.load(Ordering::Acquire)) {
-                let answer_at = answer_at.clone();
-                // A connection ends when its client closes it; nobody waits for that.
-                std::thread::spawn(move || Peer { stream, address }.serve(answer_at));
+            for stream in streams.take_while(|_| !stop_flag.load(Ordering::Acquire)) {
+                let respond_at = respond_at.clone();
+                // The thread is never joined. It ends when the client closes the connection.
+                std::thread::spawn(move || Peer { stream, address }.serve(respond_at));
             }
         };
         Ok(Self {
             address,
-            ended,
+            ended: stopped,
             accepting: Some(std::thread::spawn(accept)),
         })
     }
@@ -68,53 +75,58 @@ impl Sink {
 impl Drop for Sink {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::Release);
-        // Wakes the thread that accepts, so that it looks.
+        // Wake the accepting thread, so that it sees the flag.
         let woken = TcpStream::connect(self.address).is_ok();
-        if let Some(accepting) = self.accepting.take()
+        if let Some(thread) = self.accepting.take()
             && woken
         {
-            // It cannot be told to anybody here if it panicked.
-            let _ = accepting.join();
+            // `drop` has no way to report a panic of that thread.
+            let _ = thread.join();
         }
     }
 }
 
-struct Peer {
+/// The sink's side of one client connection.
+struct Peer/*>SinkConnection*/ {
     stream: TcpStream,
+    /// The sink's own listening address, which it advertises in metadata.
     address: SocketAddr,
 }
 
-type Due = (Monotonic, Vec<u8>);
+/// The time at which a response is due, and its encoded frame.
+type Due/*>DelayedResponse*/ = (Monotonic, Vec<u8>);
 
 impl Peer {
-    /// Until the client closes, or sends what is not known here.
-    fn serve(self, answer_at: Option<AnswerAt>) -> Option<()> {
+    /// Serves requests until the client closes the connection or sends an unsupported request.
+    /// Always returns `None`.
+    fn serve(self, respond_at: Option<AnswerAt>) -> Option<()> {
         clock::sharpen_timers();
         self.stream.set_nodelay(true).ok()?;
         let mut reader = self.stream.try_clone().ok()?;
-        let (to, from) = channel();
-        let later: Option<Sender<Due>> = answer_at.is_some().then_some(to);
-        if later.is_some() {
+        let (sender, receiver) = channel();
+        let delayed: Option<Sender<Due>> = respond_at.is_some().then_some(sender);
+        if delayed.is_some() {
             let stream = self.stream.try_clone().ok()?;
-            std::thread::spawn(move || answer(stream, &from));
+            std::thread::spawn(move || answer(stream, &receiver));
         }
         let mut frame = Vec::new();
         loop {
-            let (is_produce, answered) = self.exchange(&mut reader, &mut frame)?;
-            let came = clock::now();
-            let Some(bytes) = answered else { continue };
-            match (&later, &answer_at) {
-                (Some(later), Some(answer_at)) => {
-                    let due = if is_produce { answer_at(came) } else { came };
-                    later.send((due, bytes)).ok()?;
+            let (is_produce, response) = self.exchange(&mut reader, &mut frame)?;
+            let arrival = clock::now();
+            let Some(bytes) = response else { continue };
+            match (&delayed, &respond_at) {
+                (Some(delayed), Some(respond_at)) => {
+                    let due = if is_produce { respond_at(arrival) } else { arrival };
+                    delayed.send((due, bytes)).ok()?;
                 }
                 _ => (&self.stream).write_all(&bytes).ok()?,
             }
         }
     }
 
-    /// Reads the next request, of either protocol: whether it is a Produce, and its answer.
-    fn exchange(
+    /// Reads the next request, in either protocol, into `frame`. Returns whether it is a Produce
+    /// request, and its response if it needs one. Returns `None` on any error.
+    fn exchange/*>handle_next_request*/(
         &self,
         reader: &mut TcpStream,
         frame: &mut Vec<u8>,
@@ -125,26 +137,27 @@ impl Peer {
             frame.clear();
             frame.extend_from_slice(&prefix);
             frame.resize(HEADER_BYTES, 0);
-            reader.read_exact(frame.get_mut(4..)?).ok()?;
+            reader.read_exact(frame.get_mut(prefix.len()..)?).ok()?;
             let bytes = Header::parse(frame, sink_native::LIMITS)
                 .ok()?
                 .frame_bytes();
             frame.resize(bytes, 0);
             reader.read_exact(frame.get_mut(HEADER_BYTES..)?).ok()?;
-            let (api, answer) = sink_native::answer(frame, self.address).ok()?;
-            return Some((api == Api::Produce, Some(answer)));
+            let (api, response) = sink_native::answer(frame, self.address).ok()?;
+            return Some((api == Api::Produce, Some(response)));
         }
         frame.resize(frame_bytes(prefix, FRAME_BYTES_MAX).ok()?, 0);
         reader.read_exact(frame).ok()?;
-        let (key, answer) = self.answer_to(frame).ok()?;
-        Some((key == ApiKey::Produce, answer))
+        let (key, response) = self.answer_to(frame).ok()?;
+        Some((key == ApiKey::Produce, response))
     }
 
-    /// None if no answer is wanted.
-    fn answer_to(&self, frame: &[u8]) -> Result<(ApiKey, Option<Vec<u8>>), Error> {
+    /// Returns the API of a Kafka request, and its encoded response. A Produce request with
+    /// `acks=0` has none.
+    fn answer_to/*>handle_kafka_request*/(&self, frame: &[u8]) -> Result<(ApiKey, Option<Vec<u8>>), Error> {
         let (header, body) = RequestHeader::decode(frame)?;
         let key = header.api();
-        let key = key.ok_or(Error::new(Kind::Protocol, "an API that the sink has not"))?;
+        let key = key.ok_or(Error::new(Kind::Protocol, "the sink does not support this API"))?;
         let version = header.version;
         let mut encoder = Encoder::response(key, version, header.correlation_id);
         match key {
@@ -157,7 +170,7 @@ impl Peer {
                 let request = ListOffsetsRequest::decode(version, body)?;
                 offsets(&request).encode(version, &mut encoder);
             }
-            // It has nothing to say of its durability.
+            // The sink has no durability settings to report.
             ApiKey::DescribeConfigs => {
                 DescribeConfigsResponse::default().encode(version, &mut encoder);
             }
@@ -168,13 +181,14 @@ impl Peer {
                 }
                 produced(&request).encode(version, &mut encoder);
             }
-            _ => return Err(Error::new(Kind::Protocol, "an API that the sink has not")),
+            _ => return Err(Error::new(Kind::Protocol, "the sink does not support this API")),
         }
         let parts: Vec<Bytes> = encoder.finish()?;
         Ok((key, Some(parts.concat())))
     }
 
-    fn metadata(&self, request: &MetadataRequest<'_>, version: i16, encoder: &mut Encoder) {
+    /// Encodes a response in which every requested topic exists, and the sink leads all partitions.
+    fn metadata/*>encode_metadata_response*/(&self, request: &MetadataRequest<'_>, version: i16, encoder: &mut Encoder) {
         let host = self.address.ip().to_string();
         let broker = MetadataResponseBroker {
             node_id: NODE,
@@ -191,8 +205,8 @@ impl Peer {
                 ..Default::default()
             })
             .collect();
-        let asked = request.topics.clone().unwrap_or_default();
-        let topics = asked.iter().map(|topic| MetadataResponseTopic {
+        let requested = request.topics.clone().unwrap_or_default();
+        let topics = requested.iter().map(|topic| MetadataResponseTopic {
             name: topic.name,
             partitions: partitions.clone().into(),
             ..Default::default()
@@ -207,48 +221,50 @@ impl Peer {
     }
 }
 
-/// Writes answers when they are due, until there are no more. Those that are due together leave
-/// together.
-fn answer(mut stream: TcpStream, due: &Receiver<Due>) {
+/// Writes each response when it is due, until the channel closes. Responses that are due together
+/// share one write.
+fn answer/*>write_delayed_responses*/(mut stream: TcpStream, responses: &Receiver<Due>) {
     clock::sharpen_timers();
-    let mut next = due.recv().ok();
-    while let Some((moment, mut bytes)) = next {
-        clock::sleep_until(moment);
+    let mut next = responses.recv().ok();
+    while let Some((due_at, mut bytes)) = next {
+        clock::sleep_until(due_at);
         let now = clock::now();
-        next = due.try_recv().ok();
-        while let Some((_, more)) = next.take_if(|(moment, _)| *moment <= now) {
+        next = responses.try_recv().ok();
+        while let Some((_, more)) = next.take_if(|(due_at, _)| *due_at <= now) {
             bytes.extend(more);
-            next = due.try_recv().ok();
+            next = responses.try_recv().ok();
         }
         if stream.write_all(&bytes).is_err() {
             return;
         }
-        next = next.or_else(|| due.recv().ok());
+        next = next.or_else(|| responses.recv().ok());
     }
 }
 
-fn versions() -> ApiVersionsResponse<'static> {
+/// Lists the Kafka APIs that the sink advertises.
+fn versions/*>api_versions_response*/() -> ApiVersionsResponse<'static> {
     let served = [
         ApiKey::Produce,
+        // Fetch is never served, but the benchmark negotiates its version for every leader.
         ApiKey::Fetch,
         ApiKey::ListOffsets,
         ApiKey::Metadata,
         ApiKey::ApiVersions,
         ApiKey::DescribeConfigs,
     ];
-    let all = served.iter().map(|key| ApiVersion {
+    let apis = served.iter().map(|key| ApiVersion {
         api_key: key.number(),
         min_version: *key.versions().start(),
         max_version: *key.versions().end(),
     });
     ApiVersionsResponse {
-        api_keys: all.collect(),
+        api_keys: apis.collect(),
         ..Default::default()
     }
 }
 
-/// Every partition is empty.
-fn offsets<'a>(request: &ListOffsetsRequest<'a>) -> ListOffsetsResponse<'a> {
+/// Builds a response that reports every requested partition as empty.
+fn offsets/*>list_offsets_response*/<'a>(request: &ListOffsetsRequest<'a>) -> ListOffsetsResponse<'a> {
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic
@@ -267,7 +283,8 @@ fn offsets<'a>(request: &ListOffsetsRequest<'a>) -> ListOffsetsResponse<'a> {
     }
 }
 
-fn produced<'a>(request: &ProduceRequest<'a>) -> ProduceResponse<'a> {
+/// Builds a response that acknowledges every partition of `request`.
+fn produced/*>produce_response*/<'a>(request: &ProduceRequest<'a>) -> ProduceResponse<'a> {
     let topics = request.topic_data.iter().map(|topic| TopicProduceResponse {
         name: topic.name,
         topic_id: topic.topic_id,

@@ -1,4 +1,4 @@
-//! The native half of the sink.
+//! The fake broker's handlers for the native protocol.
 
 use std::net::SocketAddr;
 
@@ -12,21 +12,26 @@ use corelog_wire::native::{Api, ApiRange, Header, Limits, META_BYTES_MAX, Meta, 
 
 use crate::{Error, Kind};
 
-/// The first bytes of a frame; Kafka's would be a frame above its bound.
+/// The first bytes of a native frame. As the length of a Kafka frame they would exceed the limit,
+/// so they identify the protocol.
 pub(crate) const MAGIC: [u8; 2] = [0x63, 0x4c];
+/// The number of partitions that the sink reports for every topic.
 const PARTITIONS: i32 = 64;
-const TOPIC: [u8; 16] = [1; 16];
+/// The id that the sink reports for every topic.
+const TOPIC/*>TOPIC_ID*/: [u8; 16] = [1; 16];
+/// The size limits of the native frames that the sink accepts.
 pub(crate) const LIMITS: Limits = Limits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 128 << 20,
 };
 
-/// The API of a frame, and its answer.
-pub(crate) fn answer(frame: &[u8], address: SocketAddr) -> Result<(Api, Vec<u8>), Error> {
+/// Returns the API of the native request in `frame`, and its encoded response. `address` is the
+/// sink's own.
+pub(crate) fn answer/*>handle_request*/(frame: &[u8], address: SocketAddr) -> Result<(Api, Vec<u8>), Error> {
     let header = Header::parse(frame, LIMITS)?;
     let meta = Meta::of(header, frame)?;
-    let unknown = || Error::new(Kind::Protocol, "an API that the sink has not");
-    let api = Api::from_number(header.api).ok_or_else(unknown)?;
+    let unsupported = || Error::new(Kind::Protocol, "the sink does not support this API");
+    let api = Api::from_number(header.api).ok_or_else(unsupported)?;
     let correlation = header.correlation;
     let parts: Vec<Bytes> = match api {
         Api::Hello => encode(correlation, 0, &hello(address), Vec::new())?,
@@ -63,21 +68,22 @@ pub(crate) fn answer(frame: &[u8], address: SocketAddr) -> Result<(Api, Vec<u8>)
             encode(correlation, 0, &response, Vec::new())?
         }
         Api::Produce => produced(&meta)?,
-        _ => return Err(unknown()),
+        _ => return Err(unsupported()),
     };
     Ok((api, parts.concat()))
 }
 
-fn hello(address: SocketAddr) -> HelloResponse {
-    // Of every API but Produce the sink knows the first version alone.
-    let known = |api: Api| ApiRange {
+/// Describes the sink as a node with one core that listens at `address`.
+fn hello/*>hello_response*/(address: SocketAddr) -> HelloResponse {
+    // The sink supports only the first version of every API except Produce.
+    let supported = |api: Api| ApiRange {
         max: if api == Api::Produce { 2 } else { 1 },
         ..api.range()
     };
-    // It has nothing to say of its topics' durability, and has no coordinators.
+    // The sink has no durability settings to report, and no coordinators.
     let apis = Api::ALL.into_iter();
     let apis = apis.filter(|api| *api < Api::DescribeTopic);
-    let ranges = apis.map(known).map(|range| Range {
+    let ranges = apis.map(supported).map(|range| Range {
         api: range.api,
         min: range.min,
         max: range.max,
@@ -96,7 +102,8 @@ fn hello(address: SocketAddr) -> HelloResponse {
     }
 }
 
-fn topic(name: &str) -> Topic {
+/// Describes a topic whose partitions are all led by the sink.
+fn topic/*>topic_metadata*/(name: &str) -> Topic {
     let partitions = (0..PARTITIONS).map(|index| Partition {
         index,
         leader: 1,
@@ -111,7 +118,8 @@ fn topic(name: &str) -> Topic {
     }
 }
 
-fn produced(meta: &Meta) -> Result<Vec<Bytes>, Error> {
+/// Encodes a response that acknowledges every part of the Produce request in `meta`.
+fn produced/*>encode_produce_response*/(meta: &Meta) -> Result<Vec<Bytes>, Error> {
     let header = meta.header();
     let count = match header.version {
         1 => meta

@@ -1,6 +1,7 @@
-//! One connection: bytes that wait to be sent, and frames as they come.
+//! A buffered connection to a broker, which queues outgoing bytes and splits incoming ones into
+//! frames.
 
-use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -16,31 +17,34 @@ use crate::stream::Stream;
 use crate::{Error, Kind, clock};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The largest frame that is taken from a broker.
+/// The largest Kafka frame that is accepted from a broker.
 const FRAME_BYTES_MAX: usize = 256 << 20;
+/// The size limits of the native frames that are accepted from a broker.
 pub(crate) const NATIVE_LIMITS: Limits = Limits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 255 << 20,
 };
-/// How long a step of a login may take, behind all requests that are in flight.
+/// How long one step of a login may take, including the wait behind all requests in flight.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-const READ_BYTES: usize = 64 << 10;
-/// Above this, bytes go to the kernel from where they are instead of through the buffer.
-const GATHER_BYTES: usize = 16 << 10;
-const LENGTH_BYTES: usize = 4;
+/// The initial size of the input buffer, and its minimum free space after growing.
+const READ_BYTES/*>READ_BUFFER_BYTES*/: usize = 64 << 10;
+/// The size from which a send goes straight to the kernel, without a copy into the output buffer.
+const GATHER_BYTES/*>UNBUFFERED_WRITE_BYTES_MIN*/: usize = 16 << 10;
+/// The size of the length prefix of a Kafka frame.
+const LENGTH_BYTES/*>KAFKA_LENGTH_BYTES*/: usize = 4;
 
-/// How frames are told apart.
+/// The way in which a byte stream is split into frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Framing {
-    /// By a length of four bytes in front, big endian, that does not count itself. A frame is given
-    /// without it.
+    /// A big-endian length of four bytes, which doesn't count itself, precedes each frame. Frames
+    /// are returned without it.
     Kafka,
-    /// By a header that says its lengths. A frame is given with it.
+    /// Each frame begins with a header that holds its lengths. Frames are returned with it.
     Native,
 }
 
 impl Framing {
-    /// As much of a frame as tells its length.
+    /// Returns how many bytes of a frame are needed to determine its length.
     fn prefix_bytes(self) -> usize {
         match self {
             Self::Kafka => LENGTH_BYTES,
@@ -48,7 +52,7 @@ impl Framing {
         }
     }
 
-    /// The bytes before what is given.
+    /// Returns how many leading bytes are stripped from a frame before the caller gets it.
     fn skipped_bytes(self) -> usize {
         match self {
             Self::Kafka => LENGTH_BYTES,
@@ -56,7 +60,7 @@ impl Framing {
         }
     }
 
-    /// The whole frame whose first bytes these are.
+    /// Returns the total length of the frame that begins with `prefix`, including the prefix.
     fn frame_bytes(self, prefix: &[u8]) -> Result<usize, Error> {
         match (self, prefix.first_chunk()) {
             (Self::Kafka, Some(length)) => {
@@ -67,36 +71,42 @@ impl Framing {
     }
 }
 
+/// A buffered connection to a broker, blocking or not, that splits its input into frames.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub(crate) struct Socket/*>FramedSocket*/ {
     stream: Stream,
     framing: Framing,
     address: String,
-    out: Vec<u8>,
-    sent: usize,
+    /// The bytes queued for sending.
+    out/*>output*/: Vec<u8>,
+    /// The length of the prefix of the output that has already been written.
+    sent/*>written_bytes*/: usize,
+    /// The receive buffer.
     input: Vec<u8>,
-    /// What of `input` has come and was not taken.
-    filled: Range<usize>,
-    /// The broker throttles the connection until then (KIP-219).
+    /// The part of `input` that has been received but not yet returned as a frame.
+    filled/*>unread*/: Range<usize>,
+    /// The end of the throttling that the broker has requested (KIP-219).
     throttled_until: Option<Monotonic>,
 }
 
 impl Socket {
+    /// Opens a blocking connection, trying each IP address that `address` resolves to.
+    ///
     /// # Errors
-    /// `Unreachable`.
+    /// `Unreachable` if no connection can be made, or the TLS handshake fails.
     pub(crate) fn connect(
         address: &str,
         framing: Framing,
         tls: Option<&Tls>,
     ) -> Result<Self, Error> {
-        let failed = |error| Error::with(Kind::Unreachable, format!("connect to {address}"), error);
-        let mut last = io::Error::from(ErrorKind::NotFound);
-        for resolved in address.to_socket_addrs().map_err(failed)? {
+        let connect_error = |error| Error::with(Kind::Unreachable, format!("connect to {address}"), error);
+        let mut last_error = io::Error::from(io::ErrorKind::NotFound);
+        for resolved in address.to_socket_addrs().map_err(connect_error)? {
             match TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT) {
                 Ok(stream) => {
-                    stream.set_nodelay(true).map_err(failed)?;
+                    stream.set_nodelay(true).map_err(connect_error)?;
                     let stream = match tls {
-                        Some(tls) => secured(stream, tls, address).map_err(failed)?,
+                        Some(tls) => secured(stream, tls, address).map_err(connect_error)?,
                         None => Stream::plain(stream),
                     };
                     return Ok(Self {
@@ -110,42 +120,43 @@ impl Socket {
                         throttled_until: None,
                     });
                 }
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(failed(last))
+        Err(connect_error(last_error))
     }
 
     pub(crate) fn framing(&self) -> Framing {
         self.framing
     }
 
-    /// The broker reads nothing for so many milliseconds from now.
-    pub(crate) fn throttle(&mut self, ms: i32) {
-        if let Ok(ms @ 1..) = u64::try_from(ms) {
-            let end = clock::now() + Duration::from_millis(ms);
+    /// Records that the broker won't read from this connection for the next `throttle_ms`.
+    pub(crate) fn throttle(&mut self, throttle_ms: i32) {
+        if let Ok(throttle_ms @ 1..) = u64::try_from(throttle_ms) {
+            let end = clock::now() + Duration::from_millis(throttle_ms);
             self.throttled_until = self.throttled_until.max(Some(end));
         }
     }
 
-    /// While this is some, the caller doesn't flush.
+    /// Returns the end of the current throttling, if any. The caller doesn't flush until then.
     pub(crate) fn throttled_until(&self) -> Option<Monotonic> {
         self.throttled_until.filter(|end| clock::now() < *end)
     }
 
-    /// From now on, nothing waits.
+    /// Makes reads and writes return instead of waiting.
     pub(crate) fn set_nonblocking(&self) -> Result<(), Error> {
-        let done = self.stream.tcp().set_nonblocking(true);
-        done.map_err(Error::io("set up a socket"))
+        let result = self.stream.tcp().set_nonblocking(true);
+        result.map_err(Error::io("set up a socket"))
     }
 
-    /// From now on, a read waits at most so long and then gives `WouldBlock`.
-    pub(crate) fn set_read_timeout(&self, time: Duration) -> Result<(), Error> {
-        let done = self.stream.tcp().set_read_timeout(Some(time));
-        done.map_err(Error::io("set up a socket"))
+    /// Limits how long a blocking read waits for data.
+    pub(crate) fn set_read_timeout(&self, timeout: Duration) -> Result<(), Error> {
+        let result = self.stream.tcp().set_read_timeout(Some(timeout));
+        result.map_err(Error::io("set up a socket"))
     }
 
-    fn broken(&self, error: io::Error) -> Error {
+    /// Wraps an I/O error as `Unreachable`, with the broker's address.
+    fn broken/*>connection_error*/(&self, error: io::Error) -> Error {
         Error::with(
             Kind::Unreachable,
             format!("the connection to {} broke", self.address),
@@ -153,32 +164,33 @@ impl Socket {
         )
     }
 
-    /// Adds bytes to what is sent. Large ones are written at once if nothing waits before them.
+    /// Queues `parts` for the next flush. Large sends are written at once if the queue is empty.
     pub(crate) fn send(&mut self, parts: [&[u8]; 3]) -> Result<(), Error> {
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
-        let mut skip = 0;
+        let mut written = 0;
         if self.out.is_empty() && bytes >= GATHER_BYTES && self.throttled_until().is_none() {
             let slices = parts.map(IoSlice::new);
-            skip = match self.stream.write_vectored(&slices) {
+            written = match self.stream.write_vectored(&slices) {
                 Ok(count) => count,
                 Err(error) if is_wait(&error) => 0,
                 Err(error) => return Err(self.broken(error)),
             };
         }
+        // Queue whatever the kernel has not accepted.
         for part in parts {
-            let here = skip.min(part.len());
-            self.out.extend_from_slice(&part[here..]);
-            skip -= here;
+            let part_written = written.min(part.len());
+            self.out.extend_from_slice(&part[part_written..]);
+            written -= part_written;
         }
         Ok(())
     }
 
-    /// Writes what waits, as far as the kernel takes it. Whether nothing waits any more.
+    /// Writes as many queued bytes as the kernel accepts. Returns whether all have been written.
     pub(crate) fn flush(&mut self) -> Result<bool, Error> {
         while self.sent < self.out.len() {
             match self.stream.write(&self.out[self.sent..]) {
                 Ok(count) => self.sent += count,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if is_wait(&error) => return Ok(false),
                 Err(error) => return Err(self.broken(error)),
             }
@@ -187,16 +199,17 @@ impl Socket {
         self.sent = 0;
         match self.stream.flush() {
             Ok(()) => Ok(true),
-            Err(error) if error.kind() == ErrorKind::Interrupted || is_wait(&error) => Ok(false),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted || is_wait(&error) => Ok(false),
             Err(error) => Err(self.broken(error)),
         }
     }
 
-    /// Sends a request behind all that waits, and waits for its answer. Other frames stay where they are.
+    /// Sends `request` after all queued bytes, and waits for the frame that `is_response` accepts.
+    /// Other frames stay in the input.
     pub(crate) fn exchange(
         &mut self,
         request: &[u8],
-        is_answer: impl Fn(&[u8]) -> bool,
+        is_response: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<u8>, Error> {
         self.send([request, &[], &[]])?;
         let deadline = self.throttled_until().unwrap_or_else(clock::now) + EXCHANGE_TIMEOUT;
@@ -207,24 +220,27 @@ impl Socket {
             let wait = clock::timespec(deadline.since(clock::now()));
             if poll(&mut watched, Some(&wait)).is_ok_and(|ready| ready > 0)
                 && self.fill()?
-                && let Some(answer) = self.take_out(&is_answer)?
+                && let Some(response) = self.take_out(&is_response)?
             {
-                return Ok(answer);
+                return Ok(response);
             }
         }
-        Err(self.broken(ErrorKind::TimedOut.into()))
+        Err(self.broken(io::ErrorKind::TimedOut.into()))
     }
 
-    fn take_out(&mut self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>, Error> {
-        let first = self.filled.start;
-        let mut found = None;
-        while found.is_none()
+    /// Removes and returns the first complete frame that `is_wanted` accepts. Other frames stay in
+    /// the input.
+    fn take_out/*>remove_frame*/(&mut self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>, Error> {
+        let unread_start = self.filled.start;
+        let mut wanted = None;
+        while wanted.is_none()
             && let Some(frame) = self.frame()?
         {
-            found = Some(frame).filter(|frame| is_wanted(self.bytes(frame.clone())));
+            wanted = Some(frame).filter(|frame| is_wanted(self.bytes(frame.clone())));
         }
-        self.filled.start = first;
-        Ok(found.map(|frame| {
+        // Rewind, so that the frames before the wanted one are unread again.
+        self.filled.start = unread_start;
+        Ok(wanted.map(|frame| {
             let bytes = self.bytes(frame.clone()).to_vec();
             let start = frame.start - self.framing.skipped_bytes();
             self.input.copy_within(frame.end..self.filled.end, start);
@@ -233,59 +249,64 @@ impl Socket {
         }))
     }
 
-    /// Bytes that wait to be sent.
-    pub(crate) fn waiting_bytes(&self) -> usize {
+    /// Returns the number of bytes that have not been written yet.
+    pub(crate) fn waiting_bytes/*>queued_bytes*/(&self) -> usize {
         self.out.len() - self.sent
     }
 
-    /// Reads once. `false` if nothing has come.
+    /// Reads from the kernel once, into the input buffer. Returns whether any bytes arrived.
     ///
     /// # Errors
-    /// `Unreachable` also when the peer has closed.
+    /// `Unreachable` if the connection broke or the peer closed it.
     pub(crate) fn fill(&mut self) -> Result<bool, Error> {
-        let mut came = self.fill_once()?;
+        let mut received = self.fill_once()?;
+        // epoll doesn't report bytes that the TLS layer has buffered, so drain them now.
         while self.stream.has_unread() {
-            came |= self.fill_once()?;
+            received |= self.fill_once()?;
         }
-        Ok(came)
+        Ok(received)
     }
 
+    /// Makes space in the input buffer, and reads from the stream once. Returns whether any bytes
+    /// arrived.
     fn fill_once(&mut self) -> Result<bool, Error> {
         if self.filled.is_empty() {
             self.filled = 0..0;
         }
         let prefix_bytes = self.framing.prefix_bytes();
-        let wanted = self.frame_end().transpose()?.unwrap_or(prefix_bytes);
-        if self.filled.start + wanted > self.input.len() || self.filled.end == self.input.len() {
+        let needed_bytes = self.frame_end().transpose()?.unwrap_or(prefix_bytes);
+        if self.filled.start + needed_bytes > self.input.len() || self.filled.end == self.input.len() {
             self.input.copy_within(self.filled.clone(), 0);
             self.filled = 0..self.filled.len();
-            // What a frame claims is believed up to its bound, and memory grows by doubling.
+            // The frame's declared length is within its limit. Still, grow by doubling as its bytes
+            // arrive.
             let doubled = self.input.len() * 2;
-            if wanted > self.input.len() || self.filled.end == self.input.len() {
-                let room = wanted.min(doubled).max(self.filled.end + READ_BYTES);
-                self.input.resize(room, 0);
+            if needed_bytes > self.input.len() || self.filled.end == self.input.len() {
+                let capacity = needed_bytes.min(doubled).max(self.filled.end + READ_BYTES);
+                self.input.resize(capacity, 0);
             }
         }
         match self.stream.read(&mut self.input[self.filled.end..]) {
-            Ok(0) => Err(self.broken(ErrorKind::UnexpectedEof.into())),
+            Ok(0) => Err(self.broken(io::ErrorKind::UnexpectedEof.into())),
             Ok(count) => {
                 self.filled.end += count;
                 Ok(true)
             }
-            Err(error) if error.kind() == ErrorKind::Interrupted || is_wait(&error) => Ok(false),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted || is_wait(&error) => Ok(false),
             Err(error) => Err(self.broken(error)),
         }
     }
 
-    /// The bytes of the first frame, once they are known.
-    fn frame_end(&self) -> Option<Result<usize, Error>> {
-        let filled = self.input.get(self.filled.clone())?;
-        let prefix = filled.get(..self.framing.prefix_bytes())?;
+    /// Returns the total length of the next frame, or `None` until its prefix has arrived.
+    fn frame_end/*>next_frame_bytes*/(&self) -> Option<Result<usize, Error>> {
+        let unread = self.input.get(self.filled.clone())?;
+        let prefix = unread.get(..self.framing.prefix_bytes())?;
         Some(self.framing.frame_bytes(prefix))
     }
 
-    /// Takes the next whole frame, if one has come: its place, for `bytes` until the next `fill`.
-    pub(crate) fn frame(&mut self) -> Result<Option<Range<usize>>, Error> {
+    /// Consumes the next complete frame, if there is one. Returns its range for [`Self::bytes`],
+    /// which is valid until the next [`Self::fill`].
+    pub(crate) fn frame/*>next_frame*/(&mut self) -> Result<Option<Range<usize>>, Error> {
         let Some(bytes) = self.frame_end().transpose()? else {
             return Ok(None);
         };
@@ -298,7 +319,7 @@ impl Socket {
         Ok(Some(start..end))
     }
 
-    /// What of a frame is given.
+    /// Returns the content of a frame that [`Self::frame`] has located.
     pub(crate) fn bytes(&self, frame: Range<usize>) -> &[u8] {
         self.input.get(frame).unwrap_or_default()
     }
@@ -310,13 +331,15 @@ impl AsFd for Socket {
     }
 }
 
-fn secured(tcp: TcpStream, tls: &Tls, address: &str) -> io::Result<Stream> {
+/// Performs the client's TLS handshake on `tcp`, with a read timeout.
+fn secured/*>tls_handshake*/(tcp: TcpStream, tls: &Tls, address: &str) -> io::Result<Stream> {
     tcp.set_read_timeout(Some(CONNECT_TIMEOUT))?;
     Stream::secure(tcp, tls.session(address)?)
 }
 
-fn is_wait(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
+/// Returns whether `error` only means that the socket was not ready in time.
+fn is_wait/*>would_block*/(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }
 
 #[cfg(test)]
@@ -386,13 +409,13 @@ mod tests {
             let frame = frame.unwrap().concat();
             std::thread::scope(|scope| {
                 scope.spawn(|| peer.write_all(&frame).unwrap());
-                let found = loop {
-                    if let Some(found) = socket.frame().unwrap() {
-                        break socket.bytes(found);
+                let received = loop {
+                    if let Some(received) = socket.frame().unwrap() {
+                        break socket.bytes(received);
                     }
                     socket.fill().unwrap();
                 };
-                assert!(found == frame);
+                assert!(received == frame);
             });
         }
     }

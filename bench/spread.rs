@@ -1,54 +1,61 @@
-//! Which connection has which partitions.
+//! Assigns partitions to connections.
 
 use corelog_base::{Offset, PartitionIndex};
 
-/// What a partition holds when the run starts.
+/// A partition, and the range of offsets that it holds when the run starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Span {
+pub(crate) struct Span/*>PartitionSpan*/ {
     pub index: PartitionIndex,
+    /// The earliest offset.
     pub first: Offset,
+    /// The offset after the last record.
     pub end: Offset,
 }
 
-/// The partitions of one connection, and the place of their owner in the list of owners.
+/// The partitions that one connection uses, and their leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Share {
-    pub owner: usize,
+pub(crate) struct Share/*>ConnectionAssignment*/ {
+    /// The leader's index in the list from which the assignment was made.
+    pub owner/*>leader_index*/: usize,
     pub partitions: Vec<Span>,
 }
 
-/// Spreads connections over the owners of partitions, by turns, and an owner's partitions over its
-/// connections. Where there are more connections than partitions, they share.
-pub(crate) fn spread(owners: &[&[Span]], connections: usize) -> Vec<Share> {
-    let connections = connections.max(owners.len());
-    let mut parts = Vec::new();
-    for (at, partitions) in owners.iter().enumerate() {
-        let count = (at..connections).step_by(owners.len()).count();
-        for turn in 0..count {
-            let mine = partitions.iter().skip(turn).step_by(count);
-            let mut mine: Vec<Span> = mine.copied().collect();
-            if mine.is_empty() {
-                let shared = partitions.iter().cycle().skip(turn);
-                mine.extend(shared.take(1));
+/// Distributes connections over `leaders` round-robin, and each leader's partitions over its
+/// connections.
+///
+/// Every leader gets at least one connection. If it has more connections than partitions, they
+/// share partitions.
+pub(crate) fn spread/*>assign_shared*/(leaders: &[&[Span]], connections: usize) -> Vec<Share> {
+    let connections = connections.max(leaders.len());
+    let mut assignments = Vec::new();
+    for (leader_index, partitions) in leaders.iter().enumerate() {
+        let leader_connections = (leader_index..connections).step_by(leaders.len()).count();
+        for connection in 0..leader_connections {
+            let assigned = partitions.iter().skip(connection).step_by(leader_connections);
+            let mut assigned: Vec<Span> = assigned.copied().collect();
+            if assigned.is_empty() {
+                let shared = partitions.iter().cycle().skip(connection);
+                assigned.extend(shared.take(1));
             }
-            parts.push(Share {
-                owner: at,
-                partitions: mine,
+            assignments.push(Share {
+                owner: leader_index,
+                partitions: assigned,
             });
         }
     }
-    parts
+    assignments
 }
 
-/// Like [`spread`], but no two connections have the same partition.
-pub(crate) fn divide(owners: &[&[Span]], connections: usize) -> Vec<Share> {
-    let mut parts = spread(owners, connections);
+/// Assigns each partition to exactly one connection. Works like [`spread`], but drops the
+/// connections that would share a partition.
+pub(crate) fn divide/*>assign_exclusive*/(leaders: &[&[Span]], connections: usize) -> Vec<Share> {
+    let mut assignments = spread(leaders, connections);
     let mut taken = std::collections::BTreeSet::new();
-    for share in &mut parts {
-        share.partitions.retain(|span| taken.insert(span.index));
+    for assignment in &mut assignments {
+        assignment.partitions.retain(|span| taken.insert(span.index));
     }
-    parts.retain(|share| !share.partitions.is_empty());
-    parts
+    assignments.retain(|assignment| !assignment.partitions.is_empty());
+    assignments
 }
 
 #[cfg(test)]
@@ -64,32 +71,32 @@ mod tests {
         partitions.map(span).collect()
     }
 
-    fn check(parts: Vec<Share>, expected: &[(usize, &[i32])]) {
-        let parts: Vec<(usize, Vec<i32>)> = parts
+    fn check(assignments: Vec<Share>, expected: &[(usize, &[i32])]) {
+        let assignments: Vec<(usize, Vec<i32>)> = assignments
             .iter()
-            .map(|share| {
-                let indexes = share.partitions.iter().map(|span| span.index.0);
-                (share.owner, indexes.collect())
+            .map(|assignment| {
+                let indexes = assignment.partitions.iter().map(|span| span.index.0);
+                (assignment.owner, indexes.collect())
             })
             .collect();
         let expected: Vec<(usize, Vec<i32>)> = expected
             .iter()
-            .map(|(owner, all)| (*owner, all.to_vec()))
+            .map(|(leader, partitions)| (*leader, partitions.to_vec()))
             .collect();
-        assert_eq!(parts, expected);
+        assert_eq!(assignments, expected);
     }
 
     #[test]
     fn partitions_are_spread_over_connections() {
-        let one = spans(0..1);
+        let single = spans(0..1);
         let three = spans(0..3);
         check(spread(&[&three], 1), &[(0, &[0, 1, 2])]);
         check(spread(&[&three], 2), &[(0, &[0, 2]), (0, &[1])]);
-        check(spread(&[&one], 2), &[(0, &[0]), (0, &[0])]);
+        check(spread(&[&single], 2), &[(0, &[0]), (0, &[0])]);
         let a = spans(0..2);
         let b = spans(2..3);
         check(spread(&[&a, &b], 1), &[(0, &[0, 1]), (1, &[2])]);
         check(spread(&[&a, &b], 3), &[(0, &[0]), (0, &[1]), (1, &[2])]);
-        check(divide(&[&one], 2), &[(0, &[0])]);
+        check(divide(&[&single], 2), &[(0, &[0])]);
     }
 }

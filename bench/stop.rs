@@ -1,4 +1,4 @@
-//! How a run ends: early on request, and after a wait for the last answers.
+//! Ends a run: the signal to stop early, and the wait for the last responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,17 +8,19 @@ use corelog_base::Monotonic;
 
 use crate::clock;
 
-/// How long answers are waited for after the last request.
-pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How long producers wait for outstanding responses after the last request.
+pub(crate) const DRAIN_MAX/*>DRAIN_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// Ends a run early; what was measured until then is kept. Clones share it.
+/// A signal that ends a run early. The measurements up to then are kept. Clones share the signal.
 #[derive(Clone, Default, Debug)]
-pub struct Stop(Arc<AtomicU64>);
+pub struct Stop/*>StopSignal*/(Arc<AtomicU64>);
 
 impl Stop {
+    /// Requests the stop, and records its time.
     pub fn request(&self) {
+        // 0 means that no stop was requested.
         let now = clock::now().0.max(1);
-        // Only the first moment counts.
+        // Keep the time of the first request.
         let _ = self
             .0
             .compare_exchange(0, now, Ordering::Release, Ordering::Relaxed);
@@ -28,9 +30,9 @@ impl Stop {
         self.moment().is_some()
     }
 
-    /// When it was asked for.
-    pub(crate) fn moment(&self) -> Option<Monotonic> {
-        let moment = self.0.load(Ordering::Acquire);
-        (moment > 0).then_some(Monotonic(moment))
+    /// Returns when the stop was first requested, if it was.
+    pub(crate) fn moment/*>requested_at*/(&self) -> Option<Monotonic> {
+        let nanos = self.0.load(Ordering::Acquire);
+        (nanos > 0).then_some(Monotonic(nanos))
     }
 }

@@ -1,4 +1,4 @@
-//! A TCP stream, plain or with TLS, that works with and without blocking.
+//! A TCP stream with optional TLS, in blocking or non-blocking mode.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
@@ -6,24 +6,26 @@ use std::ops::Range;
 
 use corelog_tls::rustls::ClientConnection;
 
-/// So much is encrypted at a time, and so much is taken from the kernel at a time.
-const STEP_BYTES: usize = 256 << 10;
+/// The most bytes that are encrypted, or read from the kernel, at a time.
+const STEP_BYTES/*>TLS_BUFFER_BYTES*/: usize = 256 << 10;
 
+/// A TCP stream that encrypts and decrypts if it has a TLS session.
 #[derive(Debug)]
-pub(crate) struct Stream {
+pub(crate) struct Stream/*>MaybeTlsStream*/ {
     tcp: TcpStream,
     tls: Option<Box<Tls>>,
 }
 
+/// A client's TLS session, with its receive buffer.
 #[derive(Debug)]
-struct Tls {
+struct Tls/*>TlsState*/ {
     session: ClientConnection,
-    /// rustls would ask the kernel for 4 KiB at a time.
+    /// The buffer for ciphertext. Without it, rustls would read only 4 KiB per system call.
     received: Vec<u8>,
-    /// What of `received` rustls has not taken.
+    /// The part of `received` that rustls has not consumed yet.
     unread: Range<usize>,
-    /// What rustls has decrypted, and the caller has not taken.
-    plain_bytes: usize,
+    /// The number of bytes that rustls has decrypted and the caller has not read yet.
+    plain_bytes/*>plaintext_bytes*/: usize,
 }
 
 impl Stream {
@@ -31,7 +33,7 @@ impl Stream {
         Self { tcp, tls: None }
     }
 
-    /// Shakes hands. `tcp` must block.
+    /// Completes the TLS handshake. `tcp` must be in blocking mode.
     pub(crate) fn secure(mut tcp: TcpStream, mut session: ClientConnection) -> io::Result<Self> {
         while session.is_handshaking() {
             session.complete_io(&mut tcp)?;
@@ -50,15 +52,16 @@ impl Stream {
         &self.tcp
     }
 
-    /// Whether bytes wait here that epoll knows nothing of.
+    /// Returns whether the TLS layer has buffered input, which epoll doesn't report.
     pub(crate) fn has_unread(&self) -> bool {
-        let has = |tls: &Tls| tls.plain_bytes > 0 || !tls.unread.is_empty();
-        self.tls.as_deref().is_some_and(has)
+        let has_buffered = |tls: &Tls| tls.plain_bytes > 0 || !tls.unread.is_empty();
+        self.tls.as_deref().is_some_and(has_buffered)
     }
 }
 
 impl Read for Stream {
-    /// Asks the kernel only if nothing is unread. `WouldBlock` also if only part of a record has come.
+    /// Reads from the kernel only if no input is buffered. Also fails with `WouldBlock` if only
+    /// part of a TLS record has arrived.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let has_unread = self.has_unread();
         let Some(tls) = &mut self.tls else {
@@ -75,7 +78,7 @@ impl Read for Stream {
                 .session
                 .read_tls(&mut &tls.received[tls.unread.clone()])?
             {
-                // The peer has said that it closes.
+                // The peer has sent `close_notify`.
                 0 => return Ok(0),
                 count => tls.unread.start += count,
             }
@@ -94,7 +97,7 @@ impl Write for Stream {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
 
-    /// With TLS, the bytes reach the kernel with the next write or flush.
+    /// Writes `parts`. With TLS, they reach the kernel only with the next write or flush.
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         self.flush()?;
         match &mut self.tls {

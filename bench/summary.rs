@@ -1,16 +1,17 @@
-//! Percentiles, as far as there are samples to tell them.
+//! Summarizes a latency histogram by the percentiles for which it has enough samples.
 
 use serde::{Deserialize, Serialize};
 
 use crate::histogram::Times;
 
-/// A percentile with fewer samples above it says nothing.
+/// The number of samples that must lie above a percentile for it to be reported.
 const SAMPLES_ABOVE_MIN: f64 = 100.0;
 
-/// Times in microseconds. A sample is a request or a batch, never a record of one. A percentile
-/// with fewer than 100 samples above it is None.
+/// The distribution of a latency, in microseconds. A percentile with fewer than 100 samples above
+/// it is `None`.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Summary {
+pub struct Summary/*>LatencySummary*/ {
+    /// The number of samples. A sample is a request or a batch, never a single record of one.
     pub samples: u64,
     pub min: f64,
     pub mean: f64,
@@ -22,8 +23,8 @@ pub struct Summary {
     pub max: f64,
 }
 
-/// The percentiles of a summary: names and parts of 1.
-pub(crate) const PARTS: [(&str, f64); 5] = [
+/// The percentiles of a summary, each as its name and its quantile.
+pub(crate) const PARTS/*>PERCENTILES*/: [(&str, f64); 5] = [
     ("p50", 0.5),
     ("p90", 0.9),
     ("p99", 0.99),
@@ -32,44 +33,45 @@ pub(crate) const PARTS: [(&str, f64); 5] = [
 ];
 
 impl Summary {
-    /// Stands below a table that lacks a percentile.
+    /// The note below a table in which a percentile is missing.
     pub const TOO_FEW_SAMPLES: &str = "a dash means too few samples: p50 needs 200, p99 needs 10,000, and each \
         further 9 ten times as many";
 
-    /// None if there is no sample.
-    pub(crate) fn of(times: &Times) -> Option<Self> {
-        let [p50, p90, p99, p99_9, p99_99] = PARTS.map(|(_, part)| percentile(times, part));
-        (!times.is_empty()).then(|| Self {
-            samples: times.len(),
-            min: micros(times.min() as f64),
-            mean: micros(times.mean()),
+    /// Summarizes `histogram`. Returns `None` if it is empty.
+    pub(crate) fn of/*>from_histogram*/(histogram: &Times) -> Option<Self> {
+        let [p50, p90, p99, p99_9, p99_99] = PARTS.map(|(_, quantile)| percentile(histogram, quantile));
+        (!histogram.is_empty()).then(|| Self {
+            samples: histogram.len(),
+            min: micros(histogram.min() as f64),
+            mean: micros(histogram.mean()),
             p50,
             p90,
             p99,
             p99_9,
             p99_99,
-            max: micros(times.max() as f64),
+            max: micros(histogram.max() as f64),
         })
     }
 
-    /// The percentiles, ascending.
+    /// Returns p50, p90, p99, p99.9 and p99.99.
     pub fn percentiles(&self) -> [Option<f64>; 5] {
         [self.p50, self.p90, self.p99, self.p99_9, self.p99_99]
     }
 }
 
-fn percentile(times: &Times, part: f64) -> Option<f64> {
-    is_told(times.len(), part).then(|| micros(times.value_at_quantile(part) as f64))
+/// Returns the latency at `quantile`, or `None` if there are too few samples.
+fn percentile/*>percentile_us*/(histogram: &Times, quantile: f64) -> Option<f64> {
+    is_told(histogram.len(), quantile).then(|| micros(histogram.value_at_quantile(quantile) as f64))
 }
 
-/// Whether so many samples tell the percentile.
-pub(crate) fn is_told(samples: u64, part: f64) -> bool {
-    // A sum of parts of 1 is a little off.
-    samples as f64 * (1.0 - part) >= SAMPLES_ABOVE_MIN - 1e-6
+/// Returns whether enough of `samples` lie above `quantile` (0 to 1) to report it.
+pub(crate) fn is_told/*>has_enough_samples*/(samples: u64, quantile: f64) -> bool {
+    // The margin allows for the rounding error in `1.0 - quantile`.
+    samples as f64 * (1.0 - quantile) >= SAMPLES_ABOVE_MIN - 1e-6
 }
 
-/// To three decimals.
-fn micros(nanos: f64) -> f64 {
+/// Converts to microseconds, rounded to three decimal places.
+fn micros/*>nanos_to_micros*/(nanos: f64) -> f64 {
     nanos.round() / 1e3
 }
 
@@ -79,16 +81,16 @@ mod tests {
     use crate::histogram::{record, times};
     use std::time::Duration;
 
-    fn check(samples: u64, told: [bool; 5]) {
-        let mut all = times();
+    fn check(samples: u64, reported: [bool; 5]) {
+        let mut latencies = times();
         for n in 1..=samples {
-            record(&mut all, Duration::from_micros(n));
+            record(&mut latencies, Duration::from_micros(n));
         }
-        let summary = Summary::of(&all).unwrap();
+        let summary = Summary::of(&latencies).unwrap();
         let percentiles = summary.percentiles();
-        assert_eq!(percentiles.map(|p| p.is_some()), told, "{samples}");
-        for (value, (name, part)) in percentiles.iter().zip(PARTS) {
-            let expected = samples as f64 * part;
+        assert_eq!(percentiles.map(|p| p.is_some()), reported, "{samples}");
+        for (value, (name, quantile)) in percentiles.iter().zip(PARTS) {
+            let expected = samples as f64 * quantile;
             let near = value.is_none_or(|v| (v / expected - 1.0).abs() < 0.002);
             assert!(near, "{name} {value:?} {expected}");
         }

@@ -1,49 +1,58 @@
-//! Charts as SVG, drawn with nothing from outside.
+//! Draws line charts as self-contained SVG.
 
 use std::fmt::Write;
 
-const WIDTH: f64 = 860.0;
-const HEIGHT: f64 = 340.0;
-const LEFT: f64 = 70.0;
-const RIGHT: f64 = 130.0;
-const TOP: f64 = 30.0;
-const BOTTOM: f64 = 50.0;
-/// Told apart also by those who see red and green alike.
+const WIDTH/*>CHART_WIDTH*/: f64 = 860.0;
+const HEIGHT/*>CHART_HEIGHT*/: f64 = 340.0;
+const LEFT/*>MARGIN_LEFT*/: f64 = 70.0;
+/// The space to the right of the plot, which holds the legend.
+const RIGHT/*>MARGIN_RIGHT*/: f64 = 130.0;
+const TOP/*>MARGIN_TOP*/: f64 = 30.0;
+const BOTTOM/*>MARGIN_BOTTOM*/: f64 = 50.0;
+const LEGEND_LINE_HEIGHT: f64 = 18.0;
+/// The number of points up to which a line also gets a marker at each point.
+const MARKED_POINTS_MAX: usize = 40;
+/// The colours of the series. Readers with red-green colour blindness can distinguish them too.
 const COLOURS: [&str; 6] = [
     "#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9",
 ];
 
-/// How a value becomes a place.
+/// The mapping from a value to its position along an axis.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) enum Scale {
+pub(crate) enum Scale/*>AxisScale*/ {
     Linear,
     Log,
-    /// Parts of 1: 0, 0.9, 0.99 and so on are equally far apart.
+    /// A scale for quantiles, on which 0, 0.9, 0.99 and so on are equally far apart.
     Percentile,
 }
 
+/// The title and scale of a chart's axis.
 #[derive(Clone, Debug)]
 pub(crate) struct Axis {
     pub title: String,
     pub scale: Scale,
 }
 
+/// A named sequence of points, drawn in one colour.
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
     pub name: String,
     pub points: Vec<Point>,
-    /// A line through the points; else a mark at each.
+    /// Whether a line connects the points. Otherwise only their markers are drawn.
     pub joined: bool,
 }
 
+/// A point of a series, in the units of the axes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Point {
+pub(crate) struct Point/*>DataPoint*/ {
     pub x: f64,
     pub y: f64,
-    /// Drawn faintly: too few samples, or a run that is not valid.
-    pub weak: bool,
+    /// Whether the point has too few samples or comes from an invalid run. It is then drawn hollow,
+    /// with a dashed line.
+    pub weak/*>uncertain*/: bool,
 }
 
+/// A line chart with two axes and any number of series.
 #[derive(Clone, Debug)]
 pub(crate) struct Chart {
     pub title: String,
@@ -53,7 +62,8 @@ pub(crate) struct Chart {
 }
 
 impl Scale {
-    fn place(self, value: f64) -> f64 {
+    /// Returns the position of `value` along the axis, before conversion to SVG coordinates.
+    fn place/*>position*/(self, value: f64) -> f64 {
         match self {
             Self::Linear => value,
             Self::Log => value.max(1e-9).log10(),
@@ -61,19 +71,20 @@ impl Scale {
         }
     }
 
-    /// Values that are marked, within the places from `low` to `high`.
+    /// Returns the position and label of each tick between the axis positions `low` and `high`.
     fn ticks(self, low: f64, high: f64) -> Vec<(f64, String)> {
         match self {
             Self::Linear => {
-                let rough = (high - low).max(1e-9) / 5.0;
-                let power = 10f64.powf(rough.log10().floor());
+                // Choose the smallest round step that divides the axis into at most five parts.
+                let step_min = (high - low).max(1e-9) / 5.0;
+                let power = 10f64.powf(step_min.log10().floor());
                 let steps = [1.0, 2.0, 5.0, 10.0].map(|n| n * power);
-                let step = steps.into_iter().find(|step| *step >= rough);
-                let step = step.unwrap_or(rough);
+                let step = steps.into_iter().find(|step| *step >= step_min);
+                let step = step.unwrap_or(step_min);
                 let first = (low / step).ceil() as i64;
                 let last = (high / step).floor() as i64;
-                let each = (first..=last).map(|n| n as f64 * step);
-                each.map(|value| (value, number(value))).collect()
+                let values = (first..=last).map(|n| n as f64 * step);
+                values.map(|value| (value, number(value))).collect()
             }
             Self::Log => {
                 let decades = low.floor() as i32..=high.ceil() as i32;
@@ -98,7 +109,8 @@ impl Scale {
     }
 }
 
-fn number(value: f64) -> String {
+/// Formats a tick's label, with the suffix `k` or `M` for large values.
+fn number/*>format_tick*/(value: f64) -> String {
     match value.abs() {
         v if v >= 1e6 => format!("{} M", trimmed(value / 1e6)),
         v if v >= 1e4 => format!("{} k", trimmed(value / 1e3)),
@@ -106,17 +118,19 @@ fn number(value: f64) -> String {
     }
 }
 
-fn trimmed(value: f64) -> String {
+/// Formats `value` with up to three decimal places and no trailing zeros.
+fn trimmed/*>format_decimal*/(value: f64) -> String {
     let text = format!("{value:.3}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// The places of an axis: a little more than what is drawn.
-fn range(scale: Scale, values: impl Iterator<Item = f64>) -> (f64, f64) {
-    let places = values.map(|value| scale.place(value));
-    let (low, high) = places.fold((f64::MAX, f64::MIN), |(low, high), place| {
-        (low.min(place), high.max(place))
+/// Returns the lowest and highest position of an axis that shows `values` with a small margin.
+fn range/*>axis_range*/(scale: Scale, values: impl Iterator<Item = f64>) -> (f64, f64) {
+    let positions = values.map(|value| scale.place(value));
+    let (low, high) = positions.fold((f64::MAX, f64::MIN), |(low, high), position| {
+        (low.min(position), high.max(position))
     });
+    // There are no values.
     if low > high {
         return (0.0, 1.0);
     }
@@ -132,20 +146,21 @@ fn range(scale: Scale, values: impl Iterator<Item = f64>) -> (f64, f64) {
 }
 
 impl Chart {
-    pub(crate) fn svg(&self) -> String {
+    /// Renders the chart and its legend as an `<svg>` element.
+    pub(crate) fn svg/*>to_svg*/(&self) -> String {
         let points = || self.series.iter().flat_map(|series| series.points.iter());
-        let xs = range(self.x.scale, points().map(|point| point.x));
-        let ys = range(self.y.scale, points().map(|point| point.y));
-        let frame = Frame { xs, ys };
+        let x_range = range(self.x.scale, points().map(|point| point.x));
+        let y_range = range(self.y.scale, points().map(|point| point.y));
+        let area = Frame { xs: x_range, ys: y_range };
         let mut out = format!(
             "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{}\">\n",
             escape(&self.title)
         );
-        self.draw_axes(&frame, &mut out);
-        for (at, series) in self.series.iter().enumerate() {
-            let colour = COLOURS[at % COLOURS.len()];
-            self.draw_series(series, colour, &frame, &mut out);
-            let y = TOP + 14.0 + 18.0 * at as f64;
+        self.draw_axes(&area, &mut out);
+        for (index, series) in self.series.iter().enumerate() {
+            let colour = COLOURS[index % COLOURS.len()];
+            self.draw_series(series, colour, &area, &mut out);
+            let y = TOP + 14.0 + LEGEND_LINE_HEIGHT * index as f64;
             let x = WIDTH - RIGHT + 10.0;
             tag(
                 &mut out,
@@ -158,11 +173,12 @@ impl Chart {
         out + "</svg>\n"
     }
 
-    fn draw_axes(&self, frame: &Frame, out: &mut String) {
+    /// Appends the grid, the tick labels and the titles to `out`.
+    fn draw_axes(&self, area: &Frame, out: &mut String) {
         let bottom = HEIGHT - BOTTOM;
         let right = WIDTH - RIGHT;
-        for (place, label) in self.x.scale.ticks(frame.xs.0, frame.xs.1) {
-            let x = frame.x(place);
+        for (position, label) in self.x.scale.ticks(area.xs.0, area.xs.1) {
+            let x = area.x(position);
             tag(
                 out,
                 &format!(
@@ -172,8 +188,8 @@ impl Chart {
                 ),
             );
         }
-        for (place, label) in self.y.scale.ticks(frame.ys.0, frame.ys.1) {
-            let y = frame.y(place);
+        for (position, label) in self.y.scale.ticks(area.ys.0, area.ys.1) {
+            let y = area.y(position);
             tag(
                 out,
                 &format!(
@@ -200,15 +216,16 @@ impl Chart {
         );
     }
 
-    fn draw_series(&self, series: &Series, colour: &str, frame: &Frame, out: &mut String) {
-        let place = |point: &Point| {
-            let x = frame.x(self.x.scale.place(point.x));
-            (x, frame.y(self.y.scale.place(point.y)))
+    /// Appends the line and the markers of `series` to `out`.
+    fn draw_series(&self, series: &Series, colour: &str, area: &Frame, out: &mut String) {
+        let coordinates = |point: &Point| {
+            let x = area.x(self.x.scale.place(point.x));
+            (x, area.y(self.y.scale.place(point.y)))
         };
         if series.joined {
-            for weak in [false, true] {
-                let path = path(series, weak, place);
-                let dash = if weak {
+            for uncertain in [false, true] {
+                let path = path(series, uncertain, coordinates);
+                let dash = if uncertain {
                     " stroke-dasharray=\"4 4\""
                 } else {
                     ""
@@ -219,9 +236,9 @@ impl Chart {
                 );
             }
         }
-        if !series.joined || series.points.len() <= 40 {
+        if !series.joined || series.points.len() <= MARKED_POINTS_MAX {
             for point in &series.points {
-                let (x, y) = place(point);
+                let (x, y) = coordinates(point);
                 let fill = if point.weak { "white" } else { colour };
                 tag(
                     out,
@@ -235,49 +252,55 @@ impl Chart {
     }
 }
 
-/// The line's pieces that are weak, or those that are not. A piece is as weak as its later end.
-fn path(series: &Series, weak: bool, place: impl Fn(&Point) -> (f64, f64)) -> String {
+/// Returns the SVG path of either the uncertain segments of a line, or the others. A segment is
+/// uncertain if its later point is.
+fn path/*>path_data*/(series: &Series, uncertain: bool, coordinates: impl Fn(&Point) -> (f64, f64)) -> String {
     let mut path = String::new();
-    let mut at = None;
+    let mut pen = None;
     for pair in series.points.windows(2) {
         let [from, to] = pair else { continue };
-        if to.weak != weak {
+        if to.weak != uncertain {
             continue;
         }
-        let (x0, y0) = place(from);
-        let (x, y) = place(to);
-        if at != Some((x0, y0)) {
+        let (x0, y0) = coordinates(from);
+        let (x, y) = coordinates(to);
+        if pen != Some((x0, y0)) {
             tag(&mut path, &format!("M{x0:.1} {y0:.1}"));
         }
         tag(&mut path, &format!("L{x:.1} {y:.1}"));
-        at = Some((x, y));
+        pen = Some((x, y));
     }
     path.replace('\n', "")
 }
 
-struct Frame {
-    xs: (f64, f64),
-    ys: (f64, f64),
+/// Maps positions along the axes to SVG coordinates.
+struct Frame/*>PlotArea*/ {
+    /// The axis positions at the left and the right edge.
+    xs/*>x_range*/: (f64, f64),
+    /// The axis positions at the bottom and the top edge.
+    ys/*>y_range*/: (f64, f64),
 }
 
 impl Frame {
-    fn x(&self, place: f64) -> f64 {
-        let part = (place - self.xs.0) / (self.xs.1 - self.xs.0);
-        LEFT + part * (WIDTH - LEFT - RIGHT)
+    /// Returns the SVG coordinate of a position along the x axis.
+    fn x(&self, position: f64) -> f64 {
+        let fraction = (position - self.xs.0) / (self.xs.1 - self.xs.0);
+        LEFT + fraction * (WIDTH - LEFT - RIGHT)
     }
 
-    fn y(&self, place: f64) -> f64 {
-        let part = (place - self.ys.0) / (self.ys.1 - self.ys.0);
-        HEIGHT - BOTTOM - part * (HEIGHT - TOP - BOTTOM)
+    /// Returns the SVG coordinate of a position along the y axis.
+    fn y(&self, position: f64) -> f64 {
+        let fraction = (position - self.ys.0) / (self.ys.1 - self.ys.0);
+        HEIGHT - BOTTOM - fraction * (HEIGHT - TOP - BOTTOM)
     }
 }
 
-fn tag(out: &mut String, text: &str) {
+fn tag/*>push_line*/(out: &mut String, text: &str) {
     // Writing to a string cannot fail.
     let _ = writeln!(out, "{text}");
 }
 
-pub(crate) fn escape(text: &str) -> String {
+pub(crate) fn escape/*>escape_html*/(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
@@ -289,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_stand_where_their_scales_say() {
+    fn points_stand_where_their_scales_say/*>points_are_placed_according_to_their_scales*/() {
         let point = |x, y| Point { x, y, weak: false };
         let chart = Chart {
             title: "a < b".to_owned(),

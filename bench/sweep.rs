@@ -1,55 +1,60 @@
-//! `bench sweep`: rate after rate, up to what the broker can take. One point says little; the curve
-//! of latency over load says where a broker bends.
+//! `corelog bench sweep`: runs at a series of rates, up to the broker's limit. The curve of latency
+//! over load shows where a broker saturates, which a single run can't.
 
 use serde::Serialize;
 
 use crate::svg::{Axis, Chart, Point, Scale, Series, escape};
 use crate::{Error, Outcome, Rate, Settings, Stop, Summary, files, report, run};
 
-/// Runs at rates that double end here.
+/// The highest rate that a sweep tries, in records per second.
 const RATE_MAX: f64 = 1e9;
-/// Runs between the highest rate that was reached and the lowest that was not.
-const REFINEMENTS: usize = 3;
-/// A rate counts as not reached after so many runs that are not valid: one may be bad luck.
-const TRIES: usize = 2;
+/// The number of rates to try between the highest that was reached and the lowest that was not.
+const REFINEMENTS/*>BISECTION_STEPS*/: usize = 3;
+/// The number of invalid runs after which a rate counts as not reached. One may be bad luck.
+const TRIES/*>ATTEMPTS_PER_RATE*/: usize = 2;
 
-/// Which rates, in records a second.
+/// The rates that a sweep tries, in records per second.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Rates {
+pub enum Rates/*>SweepRates*/ {
+    /// Exactly these rates, in this order.
     Listed(Vec<f64>),
-    /// Doubled from here on until one is not reached; then the space between is halved.
-    From(f64),
+    /// Starts at this rate, doubles it until a rate is not reached, and then bisects.
+    From/*>DoublingFrom*/(f64),
 }
 
-/// sweep.json.
+/// The results of runs at a series of rates, as written to sweep.json.
 #[derive(Debug, Serialize)]
-pub struct Sweep {
+pub struct Sweep/*>SweepOutcome*/ {
+    /// The command line that started the sweep.
     pub command: Vec<String>,
-    /// In the order of their rates.
+    /// The runs, sorted by requested rate.
     pub points: Vec<SweepPoint>,
-    /// Records a second.
+    /// The highest requested rate of any valid run, in records per second.
     pub highest_valid_rate_per_s: Option<f64>,
-    /// A rate was tried that was not reached.
+    /// Whether the sweep tried a rate that was not reached.
     pub saturated: bool,
 }
 
-/// One run of the sweep, whose folder it names.
+/// The main results of one run in a sweep.
 #[derive(Debug, Serialize)]
 pub struct SweepPoint {
+    /// The name of the run's output directory, inside that of the sweep.
     pub folder: String,
     pub requested_rate_per_s: f64,
+    /// The rate that was reached, in records per second.
     pub rate_per_s: f64,
     pub valid: bool,
+    /// The reasons why the run is invalid.
     pub reasons: Vec<String>,
     pub publish_latency_us: Option<Summary>,
     pub end_to_end_latency_us: Option<Summary>,
 }
 
 impl SweepPoint {
-    fn of(folder: String, requested: f64, outcome: Outcome) -> Self {
+    fn of/*>new*/(dir_name: String, requested_rate: f64, outcome: Outcome) -> Self {
         Self {
-            folder,
-            requested_rate_per_s: requested,
+            folder: dir_name,
+            requested_rate_per_s: requested_rate,
             rate_per_s: outcome.rate_per_s,
             valid: outcome.valid,
             reasons: outcome.reasons,
@@ -59,33 +64,34 @@ impl SweepPoint {
     }
 }
 
-/// Runs at each rate. A run leaves its folder in the folder of the sweep.
+/// Runs the benchmark at each of `rates`, and writes sweep.json and report.html. Each run writes to
+/// its own subdirectory.
 ///
 /// # Errors
-/// `Usage` for a mode that writes nothing or a rate that is none; those of [`run`].
+/// `Usage` if the mode doesn't produce, or a rate is out of range. Also any error of [`run`].
 pub fn sweep(
     settings: &Settings,
     rates: &Rates,
     command: &[String],
     stop: &Stop,
-    say: &mut dyn FnMut(&str),
+    on_progress: &mut dyn FnMut(&str),
 ) -> Result<Sweep, Error> {
     check(settings, rates)?;
     files::make(&settings.out)?;
     let mut points = Vec::new();
     let mut try_rate = |rate: f64| -> Result<bool, Error> {
-        for turn in 1..=TRIES {
-            let folder = match turn {
+        for attempt in 1..=TRIES {
+            let dir_name = match attempt {
                 1 => format!("rate-{rate:.0}"),
-                turn => format!("rate-{rate:.0}-{turn}"),
+                attempt => format!("rate-{rate:.0}-{attempt}"),
             };
-            say(&format!("{folder}:"));
+            on_progress(&format!("{dir_name}:"));
             let mut settings = settings.clone();
             settings.load.rate = Rate::PerSecond(rate);
-            settings.out = settings.out.join(&folder);
-            let outcome = run(&settings, command, stop, say)?;
+            settings.out = settings.out.join(&dir_name);
+            let outcome = run(&settings, command, stop, on_progress)?;
             let valid = outcome.valid;
-            points.push(SweepPoint::of(folder, rate, outcome));
+            points.push(SweepPoint::of(dir_name, rate, outcome));
             if valid || stop.is_requested() {
                 return Ok(valid);
             }
@@ -112,7 +118,8 @@ pub fn sweep(
     Ok(sweep)
 }
 
-fn check(settings: &Settings, rates: &Rates) -> Result<(), Error> {
+/// Checks that the mode produces, and that there are rates and all are in range.
+fn check/*>validate_sweep*/(settings: &Settings, rates: &Rates) -> Result<(), Error> {
     if !settings.mode.produces() {
         return Err(Error::usage("a sweep needs a mode that writes"));
     }
@@ -120,16 +127,16 @@ fn check(settings: &Settings, rates: &Rates) -> Result<(), Error> {
         Rates::Listed(rates) => rates.as_slice(),
         Rates::From(rate) => std::slice::from_ref(rate),
     };
-    let sound = rates.iter().all(|rate| *rate > 0.0 && *rate <= RATE_MAX);
-    if rates.is_empty() || !sound {
-        let why = format!("a sweep needs rates above 0 and at most {RATE_MAX}");
-        return Err(Error::usage(why));
+    let in_range = rates.iter().all(|rate| *rate > 0.0 && *rate <= RATE_MAX);
+    if rates.is_empty() || !in_range {
+        let message = format!("a sweep needs rates above 0 and at most {RATE_MAX}");
+        return Err(Error::usage(message));
     }
     Ok(())
 }
 
-/// Whether a rate was not reached.
-fn listed(
+/// Calls `try_rate` for each rate until stopped. Returns whether any rate was not reached.
+fn listed/*>try_listed_rates*/(
     rates: &[f64],
     stop: &Stop,
     try_rate: &mut dyn FnMut(f64) -> Result<bool, Error>,
@@ -144,14 +151,15 @@ fn listed(
     Ok(saturated)
 }
 
-/// Whether a rate was not reached.
-fn saturate(
-    from: f64,
+/// Doubles the rate until `try_rate` returns false, and then bisects. Returns whether any rate was
+/// not reached.
+fn saturate/*>search_highest_rate*/(
+    first_rate: f64,
     stop: &Stop,
     try_rate: &mut dyn FnMut(f64) -> Result<bool, Error>,
 ) -> Result<bool, Error> {
     let mut reached = None;
-    let mut rate = from;
+    let mut rate = first_rate;
     while try_rate(rate)? {
         reached = Some(rate);
         rate *= 2.0;
@@ -177,21 +185,23 @@ fn saturate(
     Ok(true)
 }
 
-/// A run may reach its rate and still not be valid, so this speaks only of validity.
-fn verdict(sweep: &Sweep) -> String {
+/// Returns the report's opening sentence, which names the highest valid rate. A run may reach its
+/// rate and still be invalid, so the sentence is only about validity.
+fn verdict/*>sweep_verdict*/(sweep: &Sweep) -> String {
     let Some(rate) = sweep.highest_valid_rate_per_s else {
-        return "No run is valid: the table says why".to_owned();
+        return "No run is valid: the table shows why".to_owned();
     };
     let is_higher = |point: &SweepPoint| point.requested_rate_per_s > rate;
     let limit = if sweep.points.iter().any(is_higher) {
-        "the table says why no higher one is valid"
+        "the table shows why no higher one is valid"
     } else {
         "no higher one was tried"
     };
     format!("{rate:.0} records/s is the highest valid rate; {limit}")
 }
 
-fn page(settings: &Settings, sweep: &Sweep) -> String {
+/// Renders the report.html of a sweep.
+fn page/*>render_sweep*/(settings: &Settings, sweep: &Sweep) -> String {
     let mut body = format!("<p>{}.</p>\n", verdict(sweep));
     body += &chart(sweep).svg();
     body += "<p>Hollow and dashed where a run is not valid.</p>\n<table><tr><th>records/s</th>\
@@ -209,9 +219,10 @@ fn page(settings: &Settings, sweep: &Sweep) -> String {
             cell(summary.and_then(|s| s.p99)),
             cell(summary.and_then(|s| s.p99_9)),
             cell(summary.map(|s| s.max)),
-            match point.valid {
-                true => "yes".to_owned(),
-                false => escape(&point.reasons.join("; ")),
+            if point.valid {
+                "yes".to_owned()
+            } else {
+                escape(&point.reasons.join("; "))
             }
         );
     }
@@ -220,20 +231,22 @@ fn page(settings: &Settings, sweep: &Sweep) -> String {
     report::page(&format!("{} by load", settings.target.topic), &body)
 }
 
-fn chart(sweep: &Sweep) -> Chart {
-    type Pick = fn(&SweepPoint) -> Option<f64>;
-    let picks: [(&str, Pick); 5] = [
+/// Returns a chart of the latency percentiles over the requested rate.
+fn chart/*>latency_by_load_chart*/(sweep: &Sweep) -> Chart {
+    /// Picks one latency from a run, in microseconds.
+    type Pick/*>SelectLatency*/ = fn(&SweepPoint) -> Option<f64>;
+    let selectors: [(&str, Pick); 5] = [
         ("publish p50", |point| point.publish_latency_us?.p50),
         ("publish p99", |point| point.publish_latency_us?.p99),
         ("publish p99.9", |point| point.publish_latency_us?.p99_9),
         ("publish max", |point| Some(point.publish_latency_us?.max)),
         ("end to end p99", |point| point.end_to_end_latency_us?.p99),
     ];
-    let series = picks.map(|(name, pick)| {
+    let series = selectors.map(|(name, select)| {
         let points = sweep.points.iter().filter_map(|point| {
             Some(Point {
                 x: point.requested_rate_per_s,
-                y: pick(point)? / 1e3,
+                y: select(point)? / 1e3,
                 weak: !point.valid,
             })
         });
@@ -246,7 +259,7 @@ fn chart(sweep: &Sweep) -> Chart {
     Chart {
         title: "Latency by load".to_owned(),
         x: Axis {
-            title: "records a second".to_owned(),
+            title: "records per second".to_owned(),
             scale: Scale::Linear,
         },
         y: Axis {
@@ -264,7 +277,7 @@ fn chart(sweep: &Sweep) -> Chart {
 mod tests {
     use super::*;
 
-    /// The rates that are tried of a broker that takes up to `limit`.
+    /// Asserts which rates are tried against a broker that accepts up to `limit`.
     fn check(from: f64, limit: f64, expected: &[f64]) {
         let mut tried = Vec::new();
         let mut try_rate = |rate: f64| {
@@ -278,7 +291,7 @@ mod tests {
 
     #[test]
     fn the_verdict_agrees_with_the_table() {
-        for (highest, says) in [
+        for (highest, expected) in [
             (None, "No run is valid"),
             (Some(100.0), "why no higher one is valid"),
             (Some(200.0), "no higher one was tried"),
@@ -292,13 +305,13 @@ mod tests {
                 publish_latency_us: None,
                 end_to_end_latency_us: None,
             });
-            let said = verdict(&Sweep {
+            let text = verdict(&Sweep {
                 command: Vec::new(),
                 points: points.into(),
                 highest_valid_rate_per_s: highest,
                 saturated: true,
             });
-            assert!(said.contains(says), "{said}");
+            assert!(text.contains(expected), "{text}");
         }
     }
 

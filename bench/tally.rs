@@ -1,4 +1,4 @@
-//! What threads count, and hand over once a second.
+//! The statistics that each thread records, and that the collecting thread takes every second.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,71 +9,80 @@ use corelog_base::Monotonic;
 use crate::histogram::{self, Times, times};
 use crate::payload::Stamp;
 
-/// How finely the timeline is cut.
-pub(crate) const SLOT: Duration = Duration::from_millis(100);
-/// A request that starts so much later than it was meant to is late: the generator's own fault.
-pub(crate) const LATE: Duration = Duration::from_millis(1);
-/// Different refusals that are told apart.
-const REFUSALS_MAX: usize = 16;
+/// The resolution of the latency timeline.
+pub(crate) const SLOT/*>SLOT_DURATION*/: Duration = Duration::from_millis(100);
+/// The send lag above which a request counts as late. That is the generator's fault, not the
+/// broker's.
+pub(crate) const LATE/*>LATE_THRESHOLD*/: Duration = Duration::from_millis(1);
+/// The maximum number of distinct errors that a thread counts per interval.
+const REFUSALS_MAX/*>REFUSAL_REASONS_MAX*/: usize = 16;
 
-/// What is measured: requests that were meant to start from `begin` on and before `end`.
+/// The measured part of a run. A request belongs to it if its intended start is in `begin..end`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Window {
+pub(crate) struct Window/*>MeasurementWindow*/ {
     pub begin: Monotonic,
     pub end: Monotonic,
 }
 
 impl Window {
-    pub(crate) fn holds(self, moment: Monotonic) -> bool {
-        self.begin <= moment && moment < self.end
+    pub(crate) fn holds/*>contains*/(self, time: Monotonic) -> bool {
+        self.begin <= time && time < self.end
     }
 }
 
-/// The requests that were meant to start in one slot of time, as far as they were answered.
+/// The count and highest latency of the requests whose intended start lies in one slice of the
+/// timeline.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Slot {
+pub(crate) struct Slot/*>TimelineSlot*/ {
     pub requests: u64,
+    /// The highest publish latency.
     pub slowest: Duration,
 }
 
 impl Slot {
-    pub(crate) fn add(&mut self, other: Slot) {
+    pub(crate) fn add/*>merge*/(&mut self, other: Slot) {
         self.requests += other.requests;
         self.slowest = self.slowest.max(other.slowest);
     }
 }
 
-/// A request that is on its way.
+/// The intended and the actual start time of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sent {
+pub(crate) struct Sent/*>RequestStart*/ {
+    /// When the request was scheduled to start.
     pub intended: Monotonic,
+    /// When the request actually started.
     pub started: Monotonic,
 }
 
-/// What a producing thread counted. All but `*_in_all` is of the window.
+/// The latencies and request counts of producers. Unless a field states otherwise, it covers only
+/// the measurement window.
 #[derive(Debug)]
-pub(crate) struct Published {
+pub(crate) struct Published/*>ProducerStats*/ {
     pub window: Window,
-    /// From the intended start to the acknowledgement.
+    /// The times from the intended start of a request to its acknowledgement.
     pub publish: Times,
-    /// From the real start to the acknowledgement.
+    /// The times from the actual start of a request to its acknowledgement.
     pub service: Times,
-    /// From the intended to the real start.
-    pub lag: Times,
-    /// Requests that were meant to start.
+    /// The times from the intended to the actual start of a request.
+    pub lag/*>send_lag*/: Times,
+    /// Requests whose intended start lies in the window.
     pub scheduled: u64,
+    /// Requests that started more than [`LATE`] after their intended time, or never.
     pub late: u64,
-    /// Acknowledgements that came in the window, whenever their requests started.
+    /// Acknowledgements that arrived in the window, whenever their requests started.
     pub acknowledged: u64,
-    pub acknowledged_in_all: u64,
-    /// Requests of the window that never got an answer.
+    /// All acknowledgements, inside or outside the window.
+    pub acknowledged_in_all/*>acknowledged_total*/: u64,
+    /// Requests that never got a response.
     pub unanswered: u64,
-    /// Requests of the window that were never sent.
+    /// Requests that were scheduled but never sent.
     pub unsent: u64,
+    /// Rejected requests by error, inside or outside the window.
     pub refused: BTreeMap<String, u64>,
-    /// How much the thread goes before others; 0 is like everybody.
+    /// The thread's niceness. 0 is the default priority, and lower values are higher priorities.
     pub niceness: i32,
-    /// By the number of the slot since the window began.
+    /// The timeline: each slot with its index, counted from the start of the window.
     pub slots: Vec<(u64, Slot)>,
 }
 
@@ -96,17 +105,18 @@ impl Published {
         }
     }
 
-    pub(crate) fn started(&mut self, sent: Sent) {
-        if self.window.holds(sent.intended) {
-            let lag = sent.started.since(sent.intended);
+    /// Counts a request as scheduled and records its send lag, if it belongs to the window.
+    pub(crate) fn started/*>record_started*/(&mut self, request: Sent) {
+        if self.window.holds(request.intended) {
+            let lag = request.started.since(request.intended);
             self.scheduled += 1;
             self.late += u64::from(lag > LATE);
             histogram::record(&mut self.lag, lag);
         }
     }
 
-    /// A request of the schedule that was not sent because the run ended.
-    pub(crate) fn never_started(&mut self, intended: Monotonic) {
+    /// Counts a request that was scheduled for `intended` but never sent.
+    pub(crate) fn never_started/*>record_unsent*/(&mut self, intended: Monotonic) {
         if self.window.holds(intended) {
             self.scheduled += 1;
             self.late += 1;
@@ -114,85 +124,91 @@ impl Published {
         }
     }
 
-    pub(crate) fn acknowledged(&mut self, sent: Sent, now: Monotonic) {
+    /// Counts an acknowledgement that arrived at `now`, and records the latencies if the request
+    /// belongs to the window.
+    pub(crate) fn acknowledged/*>record_acknowledged*/(&mut self, request: Sent, now: Monotonic) {
         self.acknowledged_in_all += 1;
         self.acknowledged += u64::from(self.window.holds(now));
-        if self.window.holds(sent.intended) {
-            let time = now.since(sent.intended);
-            histogram::record(&mut self.publish, time);
-            histogram::record(&mut self.service, now.since(sent.started));
-            self.slot(sent.intended, time);
+        if self.window.holds(request.intended) {
+            let latency = now.since(request.intended);
+            histogram::record(&mut self.publish, latency);
+            histogram::record(&mut self.service, now.since(request.started));
+            self.slot(request.intended, latency);
         }
     }
 
-    /// What has no answer by `now` took at least so long: left out, it would flatter.
-    pub(crate) fn unanswered(&mut self, sent: Sent, now: Monotonic) {
-        if self.window.holds(sent.intended) {
+    /// Counts a request that has no response by `now`. Its wait so far is recorded as its latency,
+    /// because leaving it out would flatter the broker.
+    pub(crate) fn unanswered/*>record_unanswered*/(&mut self, request: Sent, now: Monotonic) {
+        if self.window.holds(request.intended) {
             self.unanswered += 1;
-            histogram::record(&mut self.publish, now.since(sent.intended));
-            self.slot(sent.intended, now.since(sent.intended));
+            histogram::record(&mut self.publish, now.since(request.intended));
+            self.slot(request.intended, now.since(request.intended));
         }
     }
 
-    pub(crate) fn refused(&mut self, why: String) {
-        if self.refused.len() < REFUSALS_MAX || self.refused.contains_key(&why) {
-            *self.refused.entry(why).or_default() += 1;
+    /// Counts a rejected request under its error, unless there are too many distinct errors
+    /// already.
+    pub(crate) fn refused/*>record_refused*/(&mut self, reason: String) {
+        if self.refused.len() < REFUSALS_MAX || self.refused.contains_key(&reason) {
+            *self.refused.entry(reason).or_default() += 1;
         }
     }
 
-    fn slot(&mut self, intended: Monotonic, time: Duration) {
-        let since = intended.since(self.window.begin).as_nanos();
-        let number = u64::try_from(since / SLOT.as_nanos()).unwrap_or(u64::MAX);
-        // Almost always the last one: answers come about in the order of time.
-        let known = self.slots.iter_mut().rev();
-        let found = known.into_iter().find(|(known, _)| *known == number);
-        let slot = match found {
+    /// Adds a request's latency to the timeline slot of its intended start.
+    fn slot/*>record_in_timeline*/(&mut self, intended: Monotonic, latency: Duration) {
+        let elapsed_ns = intended.since(self.window.begin).as_nanos();
+        let number = u64::try_from(elapsed_ns / SLOT.as_nanos()).unwrap_or(u64::MAX);
+        // Search from the end: responses arrive roughly in order, so it is usually the last slot.
+        let existing = self.slots.iter_mut().rev().find(|(index, _)| *index == number);
+        let slot = match existing {
             Some((_, slot)) => slot,
             None => &mut self.slots.push_mut((number, Slot::default())).1,
         };
         slot.add(Slot {
             requests: 1,
-            slowest: time,
+            slowest: latency,
         });
     }
 }
 
-/// Whose records a consumer is after.
+/// Selects the records that a consumer measures.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Wanted {
-    /// Those of the run with this number: their latency is measured.
+pub(crate) enum Wanted/*>RecordFilter*/ {
+    /// The records of the run with this id. Their end-to-end latency is measured.
     Run(u64),
-    /// Those of any run that goes on.
+    /// The records of any run that is currently producing.
     AnyRun,
-    /// Those that were there before, all of them, whatever the window.
+    /// All records that existed when the run started, whenever they are read.
     History,
 }
 
-/// What a consuming thread counted.
+/// The latencies and record counts of consumers.
 #[derive(Debug)]
-pub(crate) struct Consumed {
+pub(crate) struct Consumed/*>ConsumerStats*/ {
     pub window: Window,
-    pub wanted: Wanted,
-    /// From the intended start to the moment at which a consumer had the batch.
+    pub wanted/*>filter*/: Wanted,
+    /// The times from the intended start of a request until a consumer had received its batch.
     pub end_to_end: Times,
-    /// From asking for records to having them.
+    /// The times from requesting records to receiving them.
     pub fetch: Times,
-    /// Batches of the run, in the window or not.
-    pub batches_in_all: u64,
-    /// All that came in the window; with `History`, all that came.
+    /// The received batches of the measured run, inside or outside the window.
+    pub batches_in_all/*>batches_total*/: u64,
+    /// The records received in the window or, when reading history, at any time.
     pub records: u64,
+    /// The bytes received with the counted records.
     pub bytes: u64,
-    /// Batches that say nothing of their send time, or one that cannot be.
-    pub foreign: u64,
-    /// When records came first and last.
-    pub span: Option<(Monotonic, Monotonic)>,
+    /// Batches that have no stamp, that of another run, or an implausible send time.
+    pub foreign/*>foreign_batches*/: u64,
+    /// When the first records were requested, and when the last ones arrived.
+    pub span/*>active_period*/: Option<(Monotonic, Monotonic)>,
 }
 
 impl Consumed {
-    pub(crate) fn new(window: Window, wanted: Wanted) -> Self {
+    pub(crate) fn new(window: Window, filter: Wanted) -> Self {
         Self {
             window,
-            wanted,
+            wanted: filter,
             end_to_end: times(),
             fetch: times(),
             batches_in_all: 0,
@@ -203,16 +219,17 @@ impl Consumed {
         }
     }
 
-    /// A batch of which a consumer had all bytes at `now`. None: it says nothing of its send time.
-    pub(crate) fn batch(&mut self, stamp: Option<Stamp>, now: Monotonic) {
-        // What is older than this was not sent by a run that is still going on, or not on this host.
+    /// Records the end-to-end latency of a batch that was completely received at `now`. A batch
+    /// without a matching, plausible `stamp` counts as foreign.
+    pub(crate) fn batch/*>record_batch*/(&mut self, stamp: Option<Stamp>, now: Monotonic) {
+        // An older stamp comes from a run that has ended, or from another host's clock.
         const AGE_MAX: Duration = Duration::from_secs(60);
-        let of_run = |stamp: &Stamp| match self.wanted {
-            Wanted::Run(run) => run == stamp.run,
+        let is_measured = |stamp: &Stamp| match self.wanted {
+            Wanted::Run(run_id) => run_id == stamp.run,
             Wanted::AnyRun => true,
             Wanted::History => false,
         };
-        let Some(stamp) = stamp.filter(of_run) else {
+        let Some(stamp) = stamp.filter(is_measured) else {
             self.foreign += 1;
             return;
         };
@@ -226,22 +243,23 @@ impl Consumed {
         }
     }
 
-    /// An answer with records.
-    pub(crate) fn arrived(&mut self, records: u64, bytes: u64, asked: Monotonic, now: Monotonic) {
-        let first = self.span.map_or(asked, |(first, _)| first);
+    /// Counts the records and bytes of a response that arrived at `now`, and records its fetch
+    /// time.
+    pub(crate) fn arrived/*>record_response*/(&mut self, records: u64, bytes: u64, requested_at: Monotonic, now: Monotonic) {
+        let first = self.span.map_or(requested_at, |(first, _)| first);
         self.span = Some((first, now));
         if self.wanted == Wanted::History || self.window.holds(now) {
             self.records += records;
             self.bytes += bytes;
-            histogram::record(&mut self.fetch, now.since(asked));
+            histogram::record(&mut self.fetch, now.since(requested_at));
         }
     }
 }
 
-/// Counts that one thread adds to while another takes them away once a second. The lock is held
-/// for a few additions, or for the exchange of two pointers.
+/// Statistics that one thread updates and another takes every second. The lock is held only for a
+/// few additions, or to swap two pointers.
 #[derive(Debug)]
-pub(crate) struct Counts<T>(Arc<Mutex<Box<T>>>);
+pub(crate) struct Counts/*>SharedStats*/<T>(Arc<Mutex<Box<T>>>);
 
 impl<T> Clone for Counts<T> {
     fn clone(&self) -> Self {
@@ -250,25 +268,26 @@ impl<T> Clone for Counts<T> {
 }
 
 impl<T> Counts<T> {
-    pub(crate) fn new(counts: T) -> Self {
-        Self(Arc::new(Mutex::new(Box::new(counts))))
+    pub(crate) fn new(stats: T) -> Self {
+        Self(Arc::new(Mutex::new(Box::new(stats))))
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Box<T>> {
-        // Numbers are sound whoever panicked; the panic is reported where the thread is joined.
+        // The counts stay usable after a panic, which is reported when its thread is joined.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes what was counted, and leaves `empty` in its place.
-    pub(crate) fn take(&self, empty: &mut Box<T>) {
+    /// Exchanges the recorded statistics with `empty`, which holds them afterwards.
+    pub(crate) fn take/*>swap*/(&self, empty: &mut Box<T>) {
         std::mem::swap(&mut *self.lock(), empty);
     }
 }
 
 impl Published {
+    /// Clears all samples and counts, and keeps the histograms' memory.
     pub(crate) fn reset(&mut self) {
-        for times in [&mut self.publish, &mut self.service, &mut self.lag] {
-            times.reset();
+        for latencies in [&mut self.publish, &mut self.service, &mut self.lag] {
+            latencies.reset();
         }
         self.scheduled = 0;
         self.late = 0;
@@ -281,8 +300,8 @@ impl Published {
         self.slots.clear();
     }
 
-    /// Adds another's counts, but for its slots.
-    pub(crate) fn add(&mut self, other: &Published) {
+    /// Adds the samples and counts of `other`, except for its timeline slots.
+    pub(crate) fn add/*>merge*/(&mut self, other: &Published) {
         histogram::add(&mut self.publish, &other.publish);
         histogram::add(&mut self.service, &other.service);
         histogram::add(&mut self.lag, &other.lag);
@@ -293,13 +312,14 @@ impl Published {
         self.unanswered += other.unanswered;
         self.unsent += other.unsent;
         self.niceness = self.niceness.min(other.niceness);
-        for (why, count) in &other.refused {
-            *self.refused.entry(why.clone()).or_default() += count;
+        for (reason, count) in &other.refused {
+            *self.refused.entry(reason.clone()).or_default() += count;
         }
     }
 }
 
 impl Consumed {
+    /// Clears all samples and counts, and keeps the histograms' memory.
     pub(crate) fn reset(&mut self) {
         self.end_to_end.reset();
         self.fetch.reset();
@@ -310,7 +330,8 @@ impl Consumed {
         self.span = None;
     }
 
-    pub(crate) fn add(&mut self, other: &Consumed) {
+    /// Adds the samples and counts of `other`.
+    pub(crate) fn add/*>merge*/(&mut self, other: &Consumed) {
         histogram::add(&mut self.end_to_end, &other.end_to_end);
         histogram::add(&mut self.fetch, &other.fetch);
         self.batches_in_all += other.batches_in_all;
@@ -319,7 +340,7 @@ impl Consumed {
         self.foreign += other.foreign;
         self.span = match (self.span, other.span) {
             (Some(a), Some(b)) => Some((a.0.min(b.0), a.1.max(b.1))),
-            (one, other) => one.or(other),
+            (a, b) => a.or(b),
         };
     }
 }

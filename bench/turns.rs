@@ -1,41 +1,44 @@
-//! `bench run --against`: one load on two clusters in turns, so that a host that changes meanwhile
-//! changes for both.
+//! `corelog bench run --against`: runs one load on two clusters alternately, so that changes on the
+//! host affect both.
 
 use crate::{Comparison, Error, Kind, Settings, Stop, compare, run};
 
-/// The folders of the sides: the other cluster, and the one of the settings.
-const SIDES: [&str; 2] = ["a", "b"];
+/// The output subdirectories of side A, the other cluster, and side B, the cluster in the settings.
+const SIDES/*>SIDE_DIRS*/: [&str; 2] = ["a", "b"];
 
-/// Runs `rounds` times against each, A B A B, and compares. A is the cluster at `other`, B the one that
-/// the settings name. Each run leaves its folder in that of its side.
+/// Runs the benchmark `rounds` times on each of two clusters, alternately, and compares the
+/// results.
+///
+/// A is the cluster at `other_bootstrap`, and B the one in `settings`. Each run writes a
+/// subdirectory in the directory of its side.
 ///
 /// # Errors
-/// `Usage` if there are runs already; those of [`run`] and [`compare`].
-pub fn against(
+/// `Usage` if the output directory already has runs. Also any error of [`run`] or [`compare`].
+pub fn against/*>run_against*/(
     settings: &Settings,
-    other: &[String],
+    other_bootstrap: &[String],
     rounds: usize,
     command: &[String],
     stop: &Stop,
-    say: &mut dyn FnMut(&str),
+    on_progress: &mut dyn FnMut(&str),
 ) -> Result<Comparison, Error> {
     let out = &settings.out;
     if SIDES.iter().any(|side| out.join(side).exists()) {
-        let why = format!("{} has runs already: name another folder", out.display());
-        return Err(Error::usage(why));
+        let message = format!("{} has runs already: name another directory with --out", out.display());
+        return Err(Error::usage(message));
     }
-    let clusters = [other, &settings.target.bootstrap];
+    let clusters = [other_bootstrap, &settings.target.bootstrap];
     for round in 1..=rounds {
         for (side, bootstrap) in SIDES.into_iter().zip(clusters) {
-            say(&format!("round {round}, {}:", bootstrap.join(",")));
+            on_progress(&format!("round {round}, {}:", bootstrap.join(",")));
             let mut settings = settings.clone();
             settings.target.bootstrap = bootstrap.to_vec();
-            // Sorted by name, they are in the order of their rounds.
+            // Leading zeros make the directories sort in the order of their rounds.
             settings.out = out.join(side).join(format!("{round:03}"));
-            run(&settings, command, stop, say)?;
+            run(&settings, command, stop, on_progress)?;
             if stop.is_requested() {
-                let why = format!("interrupted: {} has the runs so far", out.display());
-                return Err(Error::new(Kind::Refused, why));
+                let message = format!("interrupted: {} has the runs so far", out.display());
+                return Err(Error::new(Kind::Refused, message));
             }
         }
     }

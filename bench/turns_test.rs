@@ -1,4 +1,4 @@
-//! Two clusters that get one load in turns.
+//! Tests of one load that runs on two clusters alternately.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use crate::{Kind, Rate, Stop, against};
 
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
-fn the_slower_of_two_clusters_is_told() {
+fn the_slower_of_two_clusters_is_told/*>the_slower_of_two_clusters_is_identified*/() {
     const WAIT: Duration = Duration::from_millis(50);
-    let slow: AnswerAt = Arc::new(|came| came + WAIT);
+    let slow: AnswerAt = Arc::new(|arrival| arrival + WAIT);
     let quick = Sink::start(None).unwrap();
     let slow = Sink::start(Some(slow)).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -19,17 +19,17 @@ fn the_slower_of_two_clusters_is_told() {
     settings.duration = Duration::from_millis(500);
     settings.warmup = Duration::ZERO;
     let mut turns = Vec::new();
-    let mut say = |line: &str| turns.extend(line.starts_with("round").then(|| line.to_owned()));
+    let mut on_progress = |line: &str| turns.extend(line.starts_with("round").then(|| line.to_owned()));
     let other = [quick.address()];
-    let compared = against(&settings, &other, 5, &[], &Stop::default(), &mut say).unwrap();
+    let comparison = against(&settings, &other, 5, &[], &Stop::default(), &mut on_progress).unwrap();
     assert_eq!(turns.len(), 10);
     assert!(turns[0].contains(&quick.address()) && turns[1].contains(&slow.address()));
-    assert_eq!((compared.runs_a, compared.runs_b), (5, 5));
-    assert_eq!(compared.warnings, [""; 0]);
-    let rate = &compared.lines[0];
+    assert_eq!((comparison.runs_a, comparison.runs_b), (5, 5));
+    assert_eq!(comparison.warnings, [""; 0]);
+    let rate = &comparison.lines[0];
     assert_eq!(rate.what, "rate");
     assert!(rate.ratio.high < 0.5, "{rate:?}");
-    let pause = compared
+    let pause = comparison
         .lines
         .iter()
         .find(|line| line.what == "longest pause");

@@ -1,5 +1,5 @@
-//! Producing as an application does: by a client library, which looks for a partition's new leader
-//! and tries again. So a node may go while the run lasts.
+//! Produces as an application does: through a client library, which finds a partition's new leader
+//! and retries. So a run survives the loss of a node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,26 +18,31 @@ use crate::stop::{DRAIN_MAX, Stop};
 use crate::tally::{Counts, Published, Sent};
 use crate::{Error, clock};
 
-/// Requests without an answer. More are not sent, and make the run invalid.
+/// The most requests in flight. Further requests are not sent, and make the run invalid.
 const IN_FLIGHT_MAX: u32 = 1 << 16;
-/// How often a writer that waits looks whether it was stopped.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often the waiting worker checks whether the run was stopped.
+const LOOK/*>STOP_CHECK_INTERVAL*/: Duration = Duration::from_millis(100);
 
+/// Produces on a schedule through a client library, with one task per request.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub(crate) struct Writer/*>LibraryWorker*/ {
     runtime: Runtime,
     producer: Arc<Producer>,
-    partitions: i32,
+    partitions/*>partition_count*/: i32,
+    /// The records that every request sends, before they are stamped.
     records: Records,
-    /// The number by which consumers know the records of this run.
-    run: u64,
+    /// The id by which consumers recognize the records of this run.
+    run/*>run_id*/: u64,
+    /// Limits the requests in flight. Each holds one permit.
     in_flight: Arc<Semaphore>,
 }
 
 impl Writer {
+    /// Starts a runtime with one thread, and connects the library's producer.
+    ///
     /// # Errors
     /// If the cluster cannot be reached.
-    pub(crate) fn new(settings: &Settings, run: u64) -> Result<Self, Error> {
+    pub(crate) fn new(settings: &Settings, run_id: u64) -> Result<Self, Error> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .on_thread_start(|| {
@@ -52,26 +57,29 @@ impl Writer {
             runtime,
             partitions: settings.target.partitions,
             records: Records::new(&settings.load),
-            run,
+            run: run_id,
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX as usize)),
         })
     }
 
-    /// Works until all that the schedule has in the window is answered, or given up.
-    pub(crate) fn run(self, schedule: Schedule, counts: &Counts<Published>, stop: &Stop) {
+    /// Produces until every request that is scheduled in the window has a response or is given up.
+    pub(crate) fn run(self, schedule: Schedule, stats: &Counts<Published>, stop: &Stop) {
         clock::sharpen_timers();
         let niceness = clock::go_first();
-        counts.lock().niceness = niceness;
-        self.drive(schedule, counts, stop);
-        let all = self.in_flight.acquire_many(IN_FLIGHT_MAX);
-        // Requests without an answer by then are dropped with the runtime, and counted as such.
+        stats.lock().niceness = niceness;
+        self.drive(schedule, stats, stop);
+        let all_permits = self.in_flight.acquire_many(IN_FLIGHT_MAX);
+        // Requests that have no response by then are dropped with the runtime, and count as
+        // unanswered.
         let _ = self
             .runtime
-            .block_on(async { timeout(DRAIN_MAX, all).await.is_ok() });
+            .block_on(async { timeout(DRAIN_MAX, all_permits).await.is_ok() });
     }
 
-    fn drive(&self, mut schedule: Schedule, counts: &Counts<Published>, stop: &Stop) {
-        let end = counts.lock().window.end;
+    /// Starts each request at its intended time, until the window ends or the run is stopped. The
+    /// partitions take turns.
+    fn drive/*>follow_schedule*/(&self, mut schedule: Schedule, stats: &Counts<Published>, stop: &Stop) {
+        let end = stats.lock().window.end;
         let mut partitions = (0..self.partitions).map(PartitionIndex).cycle();
         while schedule.peek() < end && !stop.is_requested() {
             let now = clock::now();
@@ -81,27 +89,28 @@ impl Writer {
                 continue;
             }
             schedule.advance();
-            let room = Arc::clone(&self.in_flight).try_acquire_owned();
-            let (Ok(room), Some(partition)) = (room, partitions.next()) else {
-                counts.lock().never_started(intended);
+            let permit = Arc::clone(&self.in_flight).try_acquire_owned();
+            let (Ok(permit), Some(partition)) = (permit, partitions.next()) else {
+                stats.lock().never_started(intended);
                 continue;
             };
-            let sent = Sent {
+            let start = Sent {
                 intended,
                 started: clock::now(),
             };
-            counts.lock().started(sent);
+            stats.lock().started(start);
             let request = Request {
-                sent,
-                counts: counts.clone(),
+                sent: start,
+                counts: stats.clone(),
                 is_answered: false,
-                _room: room,
+                _room: permit,
             };
             self.start(partition, request);
         }
     }
 
-    fn start(&self, partition: PartitionIndex, request: Request) {
+    /// Spawns a task that produces the stamped records to `partition` and records the outcome.
+    fn start/*>spawn_request*/(&self, partition: PartitionIndex, request: Request) {
         let records = self.records.stamped(Stamp {
             run: self.run,
             intended: request.sent.intended,
@@ -113,21 +122,23 @@ impl Writer {
     }
 }
 
-/// One that is on its way. If it is dropped as such, it never got an answer.
-struct Request {
-    sent: Sent,
-    counts: Counts<Published>,
-    is_answered: bool,
-    _room: OwnedSemaphorePermit,
+/// A request that awaits its response. If it is dropped before that, it counts as unanswered.
+struct Request/*>InFlightRequest*/ {
+    sent/*>start*/: Sent,
+    counts/*>stats*/: Counts<Published>,
+    is_answered/*>is_complete*/: bool,
+    /// The request's share of the in-flight limit, released on drop.
+    _room/*>_permit*/: OwnedSemaphorePermit,
 }
 
 impl Request {
-    fn answered(mut self, answer: Answer) {
+    /// Records the request as acknowledged or refused.
+    fn answered/*>complete*/(mut self, outcome: Answer) {
         self.is_answered = true;
-        let mut counts = self.counts.lock();
-        match answer {
-            Answer::Acknowledged => counts.acknowledged(self.sent, clock::now()),
-            Answer::Refused(why) => counts.refused(why),
+        let mut stats = self.counts.lock();
+        match outcome {
+            Answer::Acknowledged => stats.acknowledged(self.sent, clock::now()),
+            Answer::Refused(reason) => stats.refused(reason),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! One producing connection: Produce requests of one batch each, to its partitions by turns.
+//! The Produce requests of one Kafka connection. Each carries one batch, and the partitions take
+//! turns.
 
 use std::collections::VecDeque;
 
@@ -16,40 +17,50 @@ use crate::protocol::Answer;
 use crate::socket::Socket;
 use crate::{Acks, Error, Kind};
 
-const TIMEOUT_MS: i32 = 30_000;
-/// Where a frame carries its correlation id: after the length, the key and the version.
-const CORRELATION_AT: usize = 8;
+const TIMEOUT_MS/*>PRODUCE_TIMEOUT_MS*/: i32 = 30_000;
+/// The position of the correlation id in a request frame: after the length, API key and version.
+const CORRELATION_AT/*>CORRELATION_ID_POSITION*/: usize = 8;
 
+/// Encodes the Kafka Produce requests of one connection, and decodes their responses.
 #[derive(Debug)]
-pub(crate) struct Lane {
+pub(crate) struct Lane/*>KafkaProduceCodec*/ {
+    /// The leader's address.
     address: String,
     topic: String,
     acks: Acks,
+    /// The negotiated version of Produce.
     version: i16,
     template: Template,
     partitions: Vec<PartitionIndex>,
-    /// A request of each partition around its batch, if a batch has always the same length.
-    frames: Vec<Frame>,
-    turn: usize,
-    correlation: i32,
-    /// The correlation ids of answers that are due.
-    due: VecDeque<i32>,
+    /// A pre-encoded request per partition. Empty with compression, where the batch's length
+    /// varies.
+    frames/*>envelopes*/: Vec<Frame>,
+    /// The index into `partitions` for the next request.
+    turn/*>next_partition*/: usize,
+    correlation/*>next_correlation_id*/: i32,
+    /// The correlation ids of the requests that await a response, oldest first.
+    due/*>in_flight*/: VecDeque<i32>,
 }
 
+/// An encoded Produce request without its batch.
 #[derive(Debug)]
-struct Frame {
+struct Frame/*>ProduceEnvelope*/ {
+    /// The bytes before the batch.
     head: Vec<u8>,
+    /// The bytes after the batch.
     tail: Vec<u8>,
 }
 
 impl Lane {
+    /// Creates the codec for the partitions of `leader`, and pre-encodes its requests if the batch
+    /// has a fixed length.
     pub(super) fn new(
         leader: &Leader,
         topic: &str,
         acks: Acks,
         template: Template,
     ) -> Result<Self, Error> {
-        let mut lane = Self {
+        let mut codec = Self {
             address: leader.address.clone(),
             topic: topic.to_owned(),
             acks,
@@ -61,30 +72,32 @@ impl Lane {
             correlation: 0,
             due: VecDeque::new(),
         };
-        if let Some(bytes) = lane.template.fixed_bytes() {
+        if let Some(bytes) = codec.template.fixed_bytes() {
+            // Encode each request with a placeholder batch, and keep the bytes around it.
             let batch = Bytes::from(vec![0; bytes]);
-            let frames = lane.partitions.iter().map(|partition| {
-                let parts = lane.encode(*partition, 0, batch.clone())?;
-                let at = parts.iter().position(|part| part.len() == bytes);
-                let at = at.ok_or(Error::new(Kind::Protocol, "the batch stands alone"))?;
+            let envelopes = codec.partitions.iter().map(|partition| {
+                let parts = codec.encode(*partition, 0, batch.clone())?;
+                let batch_index = parts.iter().position(|part| part.len() == bytes);
+                let batch_index = batch_index.ok_or(Error::new(Kind::Protocol, "the encoded request has no separate part for its batch"))?;
                 Ok(Frame {
-                    head: parts[..at].concat(),
-                    tail: parts[at + 1..].concat(),
+                    head: parts[..batch_index].concat(),
+                    tail: parts[batch_index + 1..].concat(),
                 })
             });
-            lane.frames = frames.collect::<Result<_, Error>>()?;
+            codec.frames = envelopes.collect::<Result<_, Error>>()?;
         }
-        Ok(lane)
+        Ok(codec)
     }
 
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
+    /// Encodes a Produce request for `batch`, and returns the parts of its frame.
     fn encode(
         &self,
         partition: PartitionIndex,
-        correlation: i32,
+        correlation_id: i32,
         batch: Bytes,
     ) -> Result<Vec<Bytes>, Error> {
         let part = PartitionProduceData {
@@ -104,50 +117,54 @@ impl Lane {
         };
         let key = ApiKey::Produce;
         let version = self.version;
-        let mut encoder = Encoder::request(key, version, correlation, Some(CLIENT_ID));
+        let mut encoder = Encoder::request(key, version, correlation_id, Some(CLIENT_ID));
         request.encode(version, &mut encoder);
         Ok(encoder.finish()?)
     }
 
+    /// Queues a Produce request for the next partition, with the `intended` start time in its
+    /// batch.
     pub(crate) fn send(&mut self, socket: &mut Socket, intended: Monotonic) -> Result<(), Error> {
-        let correlation = self.correlation;
-        self.correlation = correlation.wrapping_add(1);
-        let turn = self.turn;
-        self.turn = (turn + 1) % self.partitions.len();
+        let correlation_id = self.correlation;
+        self.correlation = correlation_id.wrapping_add(1);
+        let index = self.turn;
+        self.turn = (index + 1) % self.partitions.len();
         if self.acks != Acks::None {
-            self.due.push_back(correlation);
+            self.due.push_back(correlation_id);
         }
-        if let Some(frame) = self.frames.get_mut(turn) {
-            let place = CORRELATION_AT..CORRELATION_AT + 4;
-            frame.head[place].copy_from_slice(&correlation.to_be_bytes());
+        if let Some(envelope) = self.frames.get_mut(index) {
+            let id_range = CORRELATION_AT..CORRELATION_AT + 4;
+            envelope.head[id_range].copy_from_slice(&correlation_id.to_be_bytes());
             let batch = self.template.stamp(intended);
-            return socket.send([&frame.head, batch, &frame.tail]);
+            return socket.send([&envelope.head, batch, &envelope.tail]);
         }
+        // A compressed batch varies in length, so the whole request is encoded each time.
         let batch = Bytes::copy_from_slice(self.template.stamp(intended));
-        for part in self.encode(self.partitions[turn], correlation, batch)? {
+        for part in self.encode(self.partitions[index], correlation_id, batch)? {
             socket.send([&part, &[], &[]])?;
         }
         Ok(())
     }
 
-    /// Also gives the milliseconds for which the broker throttles the connection.
-    pub(crate) fn answer(&mut self, frame: &[u8]) -> Result<(Answer, i32), Error> {
+    /// Decodes the response to the oldest request in flight. Returns its outcome, and the broker's
+    /// throttle time in milliseconds.
+    pub(crate) fn answer/*>decode_response*/(&mut self, frame: &[u8]) -> Result<(Answer, i32), Error> {
         let (header, body) = ResponseHeader::decode(ApiKey::Produce, self.version, frame)?;
         if self.due.pop_front() != Some(header.correlation_id) {
-            let why = "an answer came to nothing that was asked, or out of order";
-            return Err(Error::new(Kind::Protocol, why));
+            let message = "a Produce response matches no request, or arrived out of order";
+            return Err(Error::new(Kind::Protocol, message));
         }
         let response = ProduceResponse::decode(self.version, body)?;
         let topics = response.responses.iter();
-        let mut partitions = topics.flat_map(|topic| {
-            let all = topic.partition_responses.iter();
-            all.map(|partition| partition.error_code)
+        let mut error_codes = topics.flat_map(|topic| {
+            let responses = topic.partition_responses.iter();
+            responses.map(|partition| partition.error_code)
                 .collect::<Vec<_>>()
         });
-        let answer = match partitions.find(|code| !code.is_none()) {
+        let outcome = match error_codes.find(|code| !code.is_none()) {
             None => Answer::Acknowledged,
             Some(code) => Answer::Refused(code.to_string()),
         };
-        Ok((answer, response.throttle_time_ms))
+        Ok((outcome, response.throttle_time_ms))
     }
 }

@@ -1,4 +1,4 @@
-//! Finding the topic, its leaders, and what the cluster says about its durability.
+//! Looks up the topic, its leaders and its durability settings, through Kafka's protocol.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +16,26 @@ use crate::settings::Target;
 use crate::spread::{Share, Span, divide, spread};
 use crate::{Error, Kind, Settings};
 
-/// Up to these versions, topics go by name.
+/// The last version of Produce that identifies topics by name.
 const PRODUCE_VERSION_MAX: i16 = 12;
+/// The last version of Fetch that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
+/// The first version of Produce that carries record batches (message format 2).
+const PRODUCE_VERSION_MIN: i16 = 3;
+/// The first version of Fetch that carries record batches (message format 2).
+const FETCH_VERSION_MIN: i16 = 4;
 
+/// The topic's partitions, grouped by the broker that leads them.
 #[derive(Debug)]
-pub(crate) struct Layout {
+pub(crate) struct Layout/*>KafkaLayout*/ {
     leaders: Vec<Leader>,
+    /// The durability settings that the cluster reported, as names and values.
     pub(crate) durability: Vec<(String, String)>,
 }
 
-/// One broker, and which of the topic's partitions it leads.
+/// A broker, the partitions of the topic that it leads, and the API versions to use with it.
 #[derive(Clone, Debug)]
-pub(super) struct Leader {
+pub(super) struct Leader/*>LeaderBroker*/ {
     pub address: String,
     pub partitions: Vec<Span>,
     pub produce_version: i16,
@@ -36,8 +43,12 @@ pub(super) struct Leader {
 }
 
 impl Layout {
+    /// Looks up the topic and its leaders, and creates the topic if it is missing. Blocks the
+    /// thread.
+    ///
     /// # Errors
-    /// If the cluster cannot be reached, or refuses; `Usage` if the topic has too few partitions or other replicas.
+    /// If the cluster is unreachable or rejects a request. `Usage` if the topic has too few
+    /// partitions or a different replication factor.
     pub(crate) fn open(settings: &Settings) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -46,7 +57,8 @@ impl Layout {
         runtime.block_on(Self::find(&settings.target))
     }
 
-    async fn find(target: &Target) -> Result<Self, Error> {
+    /// Finds or creates the topic, and requests its leaders, offsets and durability settings.
+    async fn find/*>discover*/(target: &Target) -> Result<Self, Error> {
         let options = Options {
             client_id: CLIENT_ID.to_owned(),
             ..Options::default()
@@ -57,10 +69,10 @@ impl Layout {
         let mut leaders: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
         for index in 0..target.partitions {
             let index = PartitionIndex(index);
-            let known = topic.partitions.get(&index);
-            let Some(leader) = known.and_then(|partition| partition.leader) else {
-                let why = format!("partition {index} of '{}' is offline", target.topic);
-                return Err(Error::new(Kind::Refused, why));
+            let metadata = topic.partitions.get(&index);
+            let Some(leader) = metadata.and_then(|partition| partition.leader) else {
+                let message = format!("partition {index} of '{}' is offline", target.topic);
+                return Err(Error::new(Kind::Refused, message));
             };
             leaders.entry(leader).or_default().push(index);
         }
@@ -70,57 +82,61 @@ impl Layout {
             durability: durability(&client, target, &topic).await,
         };
         for (node, indexes) in leaders {
-            let of_leader = indexes.iter().filter_map(|index| spans.get(index).copied());
-            let leader = leader(&client, node, of_leader.collect()).await?;
+            let led_spans = indexes.iter().filter_map(|index| spans.get(index).copied());
+            let leader = leader(&client, node, led_spans.collect()).await?;
             layout.leaders.push(leader);
         }
         Ok(layout)
     }
 
-    pub(crate) fn lanes(&self, settings: &Settings, run: u64) -> Result<Vec<Lane>, Error> {
+    /// Builds one codec per producing connection. Their batches are stamped with `run_id`.
+    pub(crate) fn lanes/*>produce_codecs*/(&self, settings: &Settings, run_id: u64) -> Result<Vec<Lane>, Error> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(0));
         let load = &settings.load;
-        let shares = spread(&self.spans(), load.connections);
-        let each = (1..).zip(shares).map(|(seed, share)| {
-            let template = Template::new(load, run, TimestampMs(now), seed)?;
+        let assignments = spread(&self.spans(), load.connections);
+        let codecs = (1..).zip(assignments).map(|(seed, assignment)| {
+            let template = Template::new(load, run_id, TimestampMs(now), seed)?;
             Lane::new(
-                &self.leader(share),
+                &self.leader(assignment),
                 &settings.target.topic,
                 load.acks,
                 template,
             )
         });
-        each.collect()
+        codecs.collect()
     }
 
-    pub(crate) fn readers(&self, settings: &Settings) -> Result<Vec<Reader>, Error> {
-        let history = settings.mode.reads_history();
-        // Unlike a producer, a consumer has a partition for itself.
-        let shares = divide(&self.spans(), settings.load.consumers);
-        let each = shares.into_iter();
-        each.map(|share| Reader::new(&self.leader(share), &settings.target, history))
+    /// Opens the consuming connections, and divides the partitions among them.
+    pub(crate) fn readers/*>connect_readers*/(&self, settings: &Settings) -> Result<Vec<Reader>, Error> {
+        let reads_history = settings.mode.reads_history();
+        // Producers may share a partition, but consumers would read its records twice.
+        let assignments = divide(&self.spans(), settings.load.consumers);
+        assignments.into_iter().map(|assignment| Reader::new(&self.leader(assignment), &settings.target, reads_history))
             .collect()
     }
 
-    /// A leader with the partitions of one connection.
-    fn leader(&self, share: Share) -> Leader {
+    /// Returns the leader of `assignment`, with only the assigned partitions.
+    fn leader/*>assigned_leader*/(&self, assignment: Share) -> Leader {
         Leader {
-            partitions: share.partitions,
-            ..self.leaders[share.owner].clone()
+            partitions: assignment.partitions,
+            ..self.leaders[assignment.owner].clone()
         }
     }
 
-    fn spans(&self) -> Vec<&[Span]> {
-        let all = self.leaders.iter();
-        all.map(|leader| leader.partitions.as_slice()).collect()
+    /// Returns the partitions of each leader, with their offsets.
+    fn spans/*>spans_by_leader*/(&self) -> Vec<&[Span]> {
+        let leaders = self.leaders.iter();
+        leaders.map(|leader| leader.partitions.as_slice()).collect()
     }
 }
 
-async fn find_or_create(client: &Client, target: &Target) -> Result<TopicMetadata, Error> {
+/// Returns the topic's metadata, after creating the topic if it is missing. Fails if the topic
+/// doesn't match `target`.
+async fn find_or_create/*>find_or_create_topic*/(client: &Client, target: &Target) -> Result<TopicMetadata, Error> {
     let name = target.topic.as_str();
-    let found = client.metadata(TopicFilter::Named(&[name])).await?;
-    let missing = found
+    let metadata = client.metadata(TopicFilter::Named(&[name])).await?;
+    let missing = metadata
         .topics
         .get(name)
         .is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
@@ -139,35 +155,37 @@ async fn find_or_create(client: &Client, target: &Target) -> Result<TopicMetadat
     let topic = topics.remove(name).ok_or_else(|| {
         Error::new(
             Kind::Protocol,
-            format!("the cluster names no topic '{name}'"),
+            format!("the cluster's metadata has no topic '{name}'"),
         )
     })?;
     target.check_topic(topic.partitions.len(), replicas(&topic))?;
     Ok(topic)
 }
 
-/// Of the partition with the fewest: one that is being moved has more.
-fn replicas(topic: &TopicMetadata) -> Option<i16> {
+/// Returns the lowest replica count among the partitions. A partition has extra replicas while it
+/// is reassigned.
+fn replicas/*>replication_factor*/(topic: &TopicMetadata) -> Option<i16> {
     let fewest = topic.partitions.values().map(|p| p.replicas.len()).min()?;
     i16::try_from(fewest).ok()
 }
 
-async fn spans(client: &Client, target: &Target) -> Result<BTreeMap<PartitionIndex, Span>, Error> {
-    let ask = async |at: OffsetAt| {
+/// Requests the earliest and the latest offset of each partition that the run uses.
+async fn spans/*>fetch_spans*/(client: &Client, target: &Target) -> Result<BTreeMap<PartitionIndex, Span>, Error> {
+    let list_offsets = async |position: OffsetAt| {
         let partitions = (0..target.partitions).map(|index| {
             let partition = TopicPartition::new(&target.topic, PartitionIndex(index));
-            (partition, at)
+            (partition, position)
         });
-        let answers = client.list_offsets(partitions.collect(), Isolation::Uncommitted);
-        let mut found = BTreeMap::new();
-        for (partition, offset) in answers.await {
+        let responses = client.list_offsets(partitions.collect(), Isolation::Uncommitted);
+        let mut offsets = BTreeMap::new();
+        for (partition, offset) in responses.await {
             let offset = offset?.offset.unwrap_or_default();
-            found.insert(partition.partition, offset);
+            offsets.insert(partition.partition, offset);
         }
-        Ok::<_, Error>(found)
+        Ok::<_, Error>(offsets)
     };
-    let first = ask(OffsetAt::Earliest).await?;
-    let end = ask(OffsetAt::Latest).await?;
+    let first = list_offsets(OffsetAt::Earliest).await?;
+    let end = list_offsets(OffsetAt::Latest).await?;
     let spans = first.into_iter().filter_map(|(index, first)| {
         let end = *end.get(&index)?;
         Some((index, Span { index, first, end }))
@@ -175,11 +193,12 @@ async fn spans(client: &Client, target: &Target) -> Result<BTreeMap<PartitionInd
     Ok(spans.collect())
 }
 
-async fn leader(client: &Client, node: NodeId, partitions: Vec<Span>) -> Result<Leader, Error> {
-    let known = client.known();
-    let Some(broker) = known.brokers.get(&node) else {
-        let why = format!("broker {node} leads partitions but is not known");
-        return Err(Error::new(Kind::Refused, why));
+/// Connects to the broker `node` to negotiate the versions of Produce and Fetch.
+async fn leader/*>describe_leader*/(client: &Client, node: NodeId, partitions: Vec<Span>) -> Result<Leader, Error> {
+    let metadata = client.known();
+    let Some(broker) = metadata.brokers.get(&node) else {
+        let message = format!("broker {node} leads partitions but is missing from the metadata");
+        return Err(Error::new(Kind::Refused, message));
     };
     let address = broker.address();
     let connection = client.open(&address).await?;
@@ -187,30 +206,31 @@ async fn leader(client: &Client, node: NodeId, partitions: Vec<Span>) -> Result<
     Ok(Leader {
         address,
         partitions,
-        produce_version: versions.pick(ApiKey::Produce, 3..=PRODUCE_VERSION_MAX)?,
-        fetch_version: versions.pick(ApiKey::Fetch, 4..=FETCH_VERSION_MAX)?,
+        produce_version: versions.pick(ApiKey::Produce, PRODUCE_VERSION_MIN..=PRODUCE_VERSION_MAX)?,
+        fetch_version: versions.pick(ApiKey::Fetch, FETCH_VERSION_MIN..=FETCH_VERSION_MAX)?,
     })
 }
 
-/// What can be learnt; a cluster that does not say leaves its part out.
-async fn durability(
+/// Returns the replication factor, and the durability settings of the topic and of one broker.
+/// Omits settings that the cluster doesn't report.
+async fn durability/*>fetch_durability*/(
     client: &Client,
     target: &Target,
     topic: &TopicMetadata,
 ) -> Vec<(String, String)> {
-    let mut all = Vec::new();
+    let mut settings = Vec::new();
     if let Some(replicas) = replicas(topic) {
-        all.push(("replicas".to_owned(), replicas.to_string()));
+        settings.push(("replicas".to_owned(), replicas.to_string()));
     }
     let mut resources = vec![("topic", ConfigResource::Topic(target.topic.clone()))];
-    let known = client.known();
-    if let Some(node) = known.brokers.keys().next() {
+    let metadata = client.known();
+    if let Some(node) = metadata.brokers.keys().next() {
         resources.push(("broker", ConfigResource::Broker(*node)));
     }
-    for (whose, resource) in resources {
+    for (scope, resource) in resources {
         let entries = client.describe_configs(&resource).await.unwrap_or_default();
-        let told = entries.into_iter();
-        all.extend(told.filter_map(|entry| protocol::durability(whose, &entry.name, entry.value)));
+        let configs = entries.into_iter();
+        settings.extend(configs.filter_map(|entry| protocol::durability(scope, &entry.name, entry.value)));
     }
-    all
+    settings
 }

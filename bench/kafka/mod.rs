@@ -1,10 +1,10 @@
-//! The driver that speaks Kafka's protocol, to any broker that does.
+//! The driver for Kafka's protocol, which works with any compatible broker.
 //!
-//! Topics are found and created by corelog-client, before the run. In the run, requests are bytes
-//! that were made before, and nothing is allocated for one. Only the client driver, which outlives a
-//! leader, produces by corelog-client.
+//! corelog-client finds or creates the topic before the run. During the run, uncompressed requests
+//! are pre-encoded, so sending one allocates nothing. Only the `client` driver, which survives a
+//! leader change, produces through corelog-client.
 
-mod lane;
+mod lane/*>produce_codec*/;
 mod layout;
 mod producer;
 mod reader;
@@ -14,5 +14,5 @@ pub(crate) use layout::Layout;
 pub(crate) use producer::Producer;
 pub(crate) use reader::Reader;
 
-/// The name that brokers log and account by.
+/// The client id, which brokers use in their logs and for quotas.
 const CLIENT_ID: &str = "corelog-bench";

@@ -1,4 +1,4 @@
-//! Producing by the client library for Kafka's protocol.
+//! Produces through the client library for Kafka's protocol.
 
 use corelog_base::PartitionIndex;
 use corelog_client::{Acks, Client, NewRecord, Options, ProducerOptions};
@@ -8,13 +8,16 @@ use crate::payload::Records;
 use crate::protocol::{Answer, BUFFERED_BYTES_MAX};
 use crate::{Error, Settings};
 
+/// A corelog-client producer that is bound to the benchmark's topic.
 #[derive(Debug)]
-pub(crate) struct Producer {
+pub(crate) struct Producer/*>KafkaLibraryProducer*/ {
     producer: corelog_client::Producer,
     topic: String,
 }
 
 impl Producer {
+    /// Connects to the cluster. The producer is idempotent with `acks=all`.
+    ///
     /// # Errors
     /// If the cluster cannot be reached.
     pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
@@ -45,7 +48,8 @@ impl Producer {
         })
     }
 
-    pub(crate) async fn write(&self, partition: PartitionIndex, records: &Records) -> Answer {
+    /// Sends `records` to `partition`, and returns whether they were acknowledged or why not.
+    pub(crate) async fn write/*>produce*/(&self, partition: PartitionIndex, records: &Records) -> Answer {
         match self.deliver(partition, records).await {
             Ok(()) => Answer::Acknowledged,
             Err(error) => Answer::Refused(match error.code() {
@@ -55,6 +59,7 @@ impl Producer {
         }
     }
 
+    /// Queues all `records`, and then waits for their acknowledgements. Returns the first error.
     async fn deliver(
         &self,
         partition: PartitionIndex,

@@ -1,4 +1,4 @@
-//! One consuming connection: Fetch requests of all its partitions, one after the other.
+//! A consuming connection in Kafka's protocol.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,52 +20,66 @@ use crate::socket::{Framing, Socket};
 use crate::tally::Consumed;
 use crate::{Error, Kind, clock};
 
-/// How long the broker waits for records: a run that ends waits as long.
-const WAIT_MS: i32 = 250;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the broker may wait for records. The end of a run can be delayed by as much.
+const WAIT_MS/*>FETCH_WAIT_MS_MAX*/: i32 = 250;
+const ANSWER_TIMEOUT/*>RESPONSE_TIMEOUT*/: Duration = Duration::from_secs(30);
+/// The `max_bytes` of a Fetch request.
 const FETCH_BYTES_MAX: i32 = 32 << 20;
+/// The `partition_max_bytes` of a Fetch request.
 const PARTITION_BYTES_MAX: i32 = 8 << 20;
 
+/// A connection that reads some partitions of one leader, with one Fetch request in flight.
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(crate) struct Reader/*>FetchReader*/ {
     socket: Socket,
     session: Session,
     topic: String,
+    /// The negotiated version of Fetch.
     version: i16,
+    /// The read progress, by partition index.
     partitions: BTreeMap<i32, Place>,
-    /// Partitions that are read up to their end at the start, instead of on and on.
-    history: bool,
-    correlation: i32,
-    /// The last answer, when it was asked for, and when it had come.
+    /// Whether to read the records that existed when the run started, instead of following new
+    /// ones.
+    history/*>reads_history*/: bool,
+    /// The correlation id of the latest request.
+    correlation/*>correlation_id*/: i32,
+    /// The location of the latest response in the socket's input, until it has been counted.
     frame: Option<Range<usize>>,
-    asked: Monotonic,
-    came: Monotonic,
+    /// When the latest request was sent.
+    asked/*>requested_at*/: Monotonic,
+    /// When the latest response was complete.
+    came/*>received_at*/: Monotonic,
 }
 
+/// How far a reader has got in one partition.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Place/*>FetchProgress*/ {
+    /// The next offset to read.
     next: Offset,
+    /// The partition's end offset when the run started.
     end: Offset,
 }
 
 impl Reader {
-    pub(super) fn new(leader: &Leader, target: &Target, history: bool) -> Result<Self, Error> {
+    /// Connects to `leader`. Reading starts at the earliest offsets with `reads_history`, otherwise
+    /// at the latest.
+    pub(super) fn new(leader: &Leader, target: &Target, reads_history: bool) -> Result<Self, Error> {
         let (socket, session) = Session::open(&leader.address, Framing::Kafka, &target.security)?;
         socket.set_read_timeout(ANSWER_TIMEOUT)?;
-        let places = leader.partitions.iter().map(|span| {
-            let place = Place {
-                next: if history { span.first } else { span.end },
+        let partitions = leader.partitions.iter().map(|span| {
+            let progress = Place {
+                next: if reads_history { span.first } else { span.end },
                 end: span.end,
             };
-            (span.index.0, place)
+            (span.index.0, progress)
         });
         Ok(Self {
             socket,
             session,
             topic: target.topic.clone(),
             version: leader.fetch_version,
-            partitions: places.collect(),
-            history,
+            partitions: partitions.collect(),
+            history: reads_history,
             correlation: 0,
             frame: None,
             asked: Monotonic(0),
@@ -73,17 +87,21 @@ impl Reader {
         })
     }
 
+    /// Returns whether all history has been read. Always false for a reader that follows new
+    /// records.
     pub(crate) fn is_done(&self) -> bool {
         self.history && self.wanted().next().is_none()
     }
 
-    fn wanted(&self) -> impl Iterator<Item = (&i32, &Place)> {
-        let all = self.partitions.iter();
-        all.filter(|(_, place)| !self.history || place.next < place.end)
+    /// Returns the partitions that the next Fetch request includes.
+    fn wanted/*>unfinished_partitions*/(&self) -> impl Iterator<Item = (&i32, &Place)> {
+        let partitions = self.partitions.iter();
+        partitions.filter(|(_, progress)| !self.history || progress.next < progress.end)
     }
 
-    /// Asks, and waits for the answer. It may hold no records.
-    pub(crate) fn wait(&mut self) -> Result<(), Error> {
+    /// Sends a Fetch request and waits for its response, which may hold no records. Only sleeps
+    /// while the broker throttles the connection.
+    pub(crate) fn wait/*>poll*/(&mut self) -> Result<(), Error> {
         if let Some(end) = self.socket.throttled_until() {
             let wait = Duration::from_millis(WAIT_MS.unsigned_abs().into());
             clock::sleep_until(end.min(clock::now() + wait));
@@ -101,21 +119,22 @@ impl Reader {
                 return Ok(());
             }
             if !self.socket.fill()? && clock::now().since(self.asked) > ANSWER_TIMEOUT {
-                let why = "the broker did not answer a Fetch in time";
-                return Err(Error::new(Kind::Unreachable, why));
+                let message = "the broker did not respond to a Fetch request in time";
+                return Err(Error::new(Kind::Unreachable, message));
             }
         }
     }
 
-    /// Counts what the last `wait` brought.
-    pub(crate) fn count(&mut self, consumed: &mut Consumed) -> Result<(), Error> {
+    /// Decodes the response that the last [`Self::wait`] received, advances the offsets, and adds
+    /// its records to `stats`.
+    pub(crate) fn count/*>count_received*/(&mut self, stats: &mut Consumed) -> Result<(), Error> {
         let Some(frame) = self.frame.take() else {
             return Ok(());
         };
         let frame = self.socket.bytes(frame);
         let (header, body) = ResponseHeader::decode(ApiKey::Fetch, self.version, frame)?;
         if header.correlation_id != self.correlation {
-            return Err(Error::new(Kind::Protocol, "an answer came out of order"));
+            return Err(Error::new(Kind::Protocol, "a Fetch response arrived out of order"));
         }
         let response = FetchResponse::decode(self.version, body)?;
         check(response.error_code)?;
@@ -124,36 +143,38 @@ impl Reader {
         for topic in response.responses.iter() {
             for partition in topic.partitions.iter() {
                 check(partition.error_code)?;
-                let place = self.partitions.get_mut(&partition.partition_index);
-                let place = place.ok_or(Error::new(Kind::Protocol, "nobody asked for this"))?;
+                let progress = self.partitions.get_mut(&partition.partition_index);
+                let progress = progress.ok_or(Error::new(Kind::Protocol, "a Fetch response has a partition that was not requested"))?;
                 for batch in batches(partition.records.bytes().unwrap_or_default()) {
                     let (header, batch) = batch?;
-                    // An answer may begin with records that were read before.
-                    if header.last_offset() < place.next {
+                    // A response may begin with records that were already read.
+                    if header.last_offset() < progress.next {
                         continue;
                     }
-                    place.next = header.next_offset();
+                    progress.next = header.next_offset();
                     records += u64::try_from(header.record_count).unwrap_or(0);
                     bytes += batch.len() as u64;
                     if !self.history {
-                        consumed.batch(stamp_of(batch)?, self.came);
+                        stats.batch(stamp_of(batch)?, self.came);
                     }
                 }
             }
         }
         let throttle_ms = response.throttle_time_ms;
+        // The response borrows the socket's input.
         drop(response);
         self.socket.throttle(throttle_ms);
         if records > 0 {
-            consumed.arrived(records, bytes, self.asked, self.came);
+            stats.arrived(records, bytes, self.asked, self.came);
         }
         Ok(())
     }
 
-    fn ask(&mut self) -> Result<(), Error> {
-        let partitions = self.wanted().map(|(index, place)| FetchPartition {
+    /// Sends a Fetch request for all unfinished partitions.
+    fn ask/*>send_fetch*/(&mut self) -> Result<(), Error> {
+        let partitions = self.wanted().map(|(index, progress)| FetchPartition {
             partition: *index,
-            fetch_offset: place.next.0,
+            fetch_offset: progress.next.0,
             partition_max_bytes: PARTITION_BYTES_MAX,
             ..FetchPartition::default()
         });
@@ -169,13 +190,13 @@ impl Reader {
             topics: vec![topic].into(),
             ..FetchRequest::default()
         };
-        let correlation = self.correlation.wrapping_add(1);
+        let correlation_id = self.correlation.wrapping_add(1);
         let key = ApiKey::Fetch;
         let version = self.version;
-        let mut encoder = Encoder::request(key, version, correlation, Some(CLIENT_ID));
+        let mut encoder = Encoder::request(key, version, correlation_id, Some(CLIENT_ID));
         request.encode(version, &mut encoder);
         let parts = encoder.finish()?;
-        self.correlation = correlation;
+        self.correlation = correlation_id;
         for part in parts {
             self.socket.send([&part, &[], &[]])?;
         }
@@ -184,7 +205,8 @@ impl Reader {
     }
 }
 
-fn check(code: ErrorCode) -> Result<(), Error> {
+/// Turns the error code of a Fetch response into a `Refused` error, unless it is `NONE`.
+fn check/*>check_fetch_error*/(code: ErrorCode) -> Result<(), Error> {
     if code.is_none() {
         return Ok(());
     }

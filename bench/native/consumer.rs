@@ -1,4 +1,4 @@
-//! Consuming by the native client library, which follows a partition to its new leader.
+//! Consumes through the native client library, which follows a partition to its new leader.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,16 +16,20 @@ use crate::spread::Span;
 use crate::tally::Consumed;
 use crate::{Error, clock};
 
-pub(crate) struct Consumer {
+/// A blocking wrapper around the native client library's consumer.
+pub(crate) struct Consumer/*>NativeLibraryConsumer*/ {
     consumer: corelog_native::Consumer,
-    /// It runs on the thread that waits, and only then.
+    /// The library's runtime. It runs only during [`Self::wait`], on the calling thread.
     runtime: Runtime,
-    /// Where each partition ended at the start, if only its history is read.
-    ends: Option<BTreeMap<PartitionIndex, Offset>>,
-    /// The last records, when they were waited for, and when they had come.
+    /// The end offset of each partition when the run started, or `None` if the consumer follows new
+    /// records.
+    ends/*>end_offsets*/: Option<BTreeMap<PartitionIndex, Offset>>,
+    /// The records of the latest poll, until they have been counted.
     records: Vec<corelog_native::Consumed>,
-    asked: Monotonic,
-    came: Monotonic,
+    /// When the latest poll began.
+    asked/*>polled_at*/: Monotonic,
+    /// When the latest poll returned.
+    came/*>received_at*/: Monotonic,
 }
 
 impl fmt::Debug for Consumer {
@@ -35,9 +39,11 @@ impl fmt::Debug for Consumer {
 }
 
 impl Consumer {
-    pub(super) fn new(target: &Target, spans: &[Span], history: bool) -> Result<Self, Error> {
+    /// Connects a consumer of the partitions in `spans`. Reading starts at the earliest offsets
+    /// with `reads_history`, otherwise at the latest.
+    pub(super) fn new(target: &Target, spans: &[Span], reads_history: bool) -> Result<Self, Error> {
         let runtime = runtime()?;
-        let start = |span: &Span| (span.index, if history { span.first } else { span.end });
+        let start = |span: &Span| (span.index, if reads_history { span.first } else { span.end });
         let consumer = runtime.block_on(async {
             let client = connect(target, Some(target.request_timeout)).await?;
             let builder = client
@@ -50,13 +56,15 @@ impl Consumer {
         Ok(Self {
             consumer,
             runtime,
-            ends: history.then(|| spans.iter().map(|span| (span.index, span.end)).collect()),
+            ends: reads_history.then(|| spans.iter().map(|span| (span.index, span.end)).collect()),
             records: Vec::new(),
             asked: now,
             came: now,
         })
     }
 
+    /// Returns whether all history has been read. Always false for a consumer that follows new
+    /// records.
     pub(crate) fn is_done(&self) -> bool {
         let is_read =
             |(index, end): (&PartitionIndex, &Offset)| self.consumer.position(*index) >= Some(*end);
@@ -64,37 +72,38 @@ impl Consumer {
         ends.is_some_and(|ends| ends.iter().all(is_read))
     }
 
-    /// Waits for a batch, or until the wait has taken long enough.
-    pub(crate) fn wait(&mut self) -> Result<(), Error> {
+    /// Waits for the next batch, for at most [`WAIT`].
+    pub(crate) fn wait/*>poll*/(&mut self) -> Result<(), Error> {
         self.asked = clock::now();
         let next = async { timeout(WAIT, self.consumer.next_batch()).await };
         self.records = match self.runtime.block_on(next) {
             Ok(Ok(records)) => records,
             Ok(Err(error)) if !error.is_retriable() => return Err(error.into()),
-            // The library tries again. Records that never come make the run invalid.
+            // The library retries. Records that never arrive make the run invalid.
             Ok(Err(_)) | Err(_) => Vec::new(),
         };
         self.came = clock::now();
         Ok(())
     }
 
-    /// Counts what the last `wait` brought.
-    pub(crate) fn count(&mut self, consumed: &mut Consumed) {
+    /// Adds the records that the last [`Self::wait`] received to `stats`.
+    pub(crate) fn count/*>count_received*/(&mut self, stats: &mut Consumed) {
         let mut records = 0;
         let mut bytes = 0;
         for record in self.records.drain(..) {
             match &self.ends {
+                // A record that was written after the run started is not part of the history.
                 Some(ends) if ends.get(&record.partition) <= Some(&record.offset) => continue,
                 Some(_) => {}
                 // The library gathers the records of several requests into one batch, so any record may have a stamp.
-                None => consumed.batch(record.value.as_deref().and_then(Stamp::of), self.came),
+                None => stats.batch(record.value.as_deref().and_then(Stamp::of), self.came),
             }
             let parts = record.key.iter().chain(&record.value);
             records += 1;
             bytes += parts.map(Bytes::len).sum::<usize>() as u64;
         }
         if records > 0 {
-            consumed.arrived(records, bytes, self.asked, self.came);
+            stats.arrived(records, bytes, self.asked, self.came);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What is said before the first request: of a connection of our own, or of the client library.
+//! Sets up native connections: the Hello handshake on the benchmark's own sockets, and the client
+//! library's connection.
 
 use std::time::Duration;
 
@@ -14,18 +15,19 @@ use crate::settings::Target;
 use crate::socket::{Framing, NATIVE_LIMITS, Socket};
 use crate::{Error, Kind, clock};
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT/*>HELLO_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// For the client library, on the caller's thread.
-pub(super) fn runtime() -> Result<Runtime, Error> {
+/// Creates a tokio runtime that runs the client library on the caller's thread.
+pub(super) fn runtime/*>new_runtime*/() -> Result<Runtime, Error> {
     let built = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     built.map_err(Error::io("start a runtime"))
 }
 
-/// Without a `request_timeout`, the library's own applies.
-pub(super) async fn connect(
+/// Connects the native client library to `target`. Without `request_timeout`, the library's default
+/// applies.
+pub(super) async fn connect/*>connect_client*/(
     target: &Target,
     request_timeout: Option<Duration>,
 ) -> Result<Client, Error> {
@@ -35,15 +37,16 @@ pub(super) async fn connect(
     for address in &target.bootstrap {
         builder = builder.bootstrap(address);
     }
-    if let Some(time) = request_timeout {
-        builder = builder.request_timeout(time);
+    if let Some(timeout) = request_timeout {
+        builder = builder.request_timeout(timeout);
     }
     Ok(builder.connect().await?)
 }
 
-/// Version 3 of Produce is for transactions only.
-fn spoken(api: Api) -> ApiRange {
+/// Returns the versions of `api` that the benchmark can use.
+fn spoken/*>supported_versions*/(api: Api) -> ApiRange {
     match api {
+        // Version 3 of Produce is only for transactions.
         Api::Produce => ApiRange {
             max: 2,
             ..api.range()
@@ -52,8 +55,9 @@ fn spoken(api: Api) -> ApiRange {
     }
 }
 
-/// A connection, and the version that both sides speak of one API.
-pub(super) fn greet(
+/// Connects, logs in and exchanges Hello. Returns the connection and the negotiated version of
+/// `api`.
+pub(super) fn greet/*>open_connection*/(
     address: &str,
     api: Api,
     security: &Security,
@@ -71,37 +75,38 @@ pub(super) fn greet(
         ranges: ranges.collect(),
     };
     send(&mut socket, encode(0, 0, &hello, Vec::new())?)?;
-    let asked = clock::now();
+    let requested_at = clock::now();
     let frame = loop {
         if let Some(frame) = socket.frame()? {
             break frame;
         }
-        if !socket.fill()? && clock::now().since(asked) > ANSWER_TIMEOUT {
-            let why = "the broker did not answer a Hello in time";
-            return Err(Error::new(Kind::Unreachable, why));
+        if !socket.fill()? && clock::now().since(requested_at) > ANSWER_TIMEOUT {
+            let message = "the broker did not respond to a Hello request in time";
+            return Err(Error::new(Kind::Unreachable, message));
         }
     };
-    let meta = meta(socket.bytes(frame), (Api::Hello, 1))?;
+    let meta = meta(socket.bytes(frame), Api::Hello, 1)?;
     let response = meta.read::<HelloResponse>()?;
     if response.error != 0 {
-        let why = format!("a Hello was refused: {}", response.message);
-        return Err(Error::new(Kind::Refused, why));
+        let message = format!("a Hello was refused: {}", response.message);
+        return Err(Error::new(Kind::Refused, message));
     }
     let mut ranges = response.ranges.iter().map(|range| ApiRange {
         api: range.api.to_native(),
         min: range.min.to_native(),
         max: range.max.to_native(),
     });
-    let theirs = ranges.find(|range| range.api == api.number());
-    let version = theirs.and_then(|theirs| common(spoken(api), theirs));
+    let broker_versions = ranges.find(|range| range.api == api.number());
+    let version = broker_versions.and_then(|broker_versions| common(spoken(api), broker_versions));
     let version = version.ok_or_else(|| {
-        let why = format!("the broker has no version of {api:?} that is known here");
-        Error::new(Kind::Protocol, why)
+        let message = format!("the broker and the benchmark have no version of {api:?} in common");
+        Error::new(Kind::Protocol, message)
     })?;
     Ok((socket, session, version))
 }
 
-pub(super) fn send(socket: &mut Socket, parts: Vec<bytes::Bytes>) -> Result<(), Error> {
+/// Writes the parts of an encoded frame to `socket`, and flushes it.
+pub(super) fn send/*>send_frame*/(socket: &mut Socket, parts: Vec<bytes::Bytes>) -> Result<(), Error> {
     for part in parts {
         socket.send([&part, &[], &[]])?;
     }
@@ -109,19 +114,22 @@ pub(super) fn send(socket: &mut Socket, parts: Vec<bytes::Bytes>) -> Result<(), 
     Ok(())
 }
 
-/// The archive of an answer to this.
-pub(super) fn meta(frame: &[u8], (api, version): (Api, u16)) -> Result<Meta, Error> {
+/// Returns the header and archive of the response in `frame`.
+///
+/// # Errors
+/// `Refused` unless the frame is a response of this `api` and `version`.
+pub(super) fn meta/*>response_meta*/(frame: &[u8], api: Api, version: u16) -> Result<Meta, Error> {
     let meta = Meta::of(Header::parse(frame, NATIVE_LIMITS)?, frame)?;
     let header = meta.header();
     if header.is_response() && (header.api, header.version) == (api.number(), version) {
         return Ok(meta);
     }
-    // A refusal of the request as such is written as the answer to a Hello.
+    // A broker that rejects a request as a whole sends a Hello response with the reason.
     let refusal = if (header.api, header.version) == (Api::Hello.number(), 1) {
         meta.read::<HelloResponse>()?.message.as_str()
     } else {
-        "it was answered as something else"
+        "the response is for another API or version"
     };
-    let why = format!("{api:?} {version} was refused: {refusal}");
-    Err(Error::new(Kind::Refused, why))
+    let message = format!("{api:?} {version} was refused: {refusal}");
+    Err(Error::new(Kind::Refused, message))
 }

@@ -1,4 +1,5 @@
-//! Finding the topic, the nodes and cores that lead its partitions, and what the broker says about its durability.
+//! Looks up the topic, the nodes and cores that lead its partitions, and its durability settings,
+//! through the native protocol.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,137 +15,149 @@ use crate::settings::Target;
 use crate::spread::{Share, Span, divide, spread};
 use crate::{Error, Kind, Settings, clock};
 
-/// How long a partition may be without a leader at the start, and how often it is looked at meanwhile.
+/// How long the benchmark waits before a run for every partition to have a leader.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(50);
+const LOOK/*>LEADER_POLL_INTERVAL*/: Duration = Duration::from_millis(50);
 
+/// The topic's partitions, grouped by the node and core that lead them.
 #[derive(Debug)]
-pub(crate) struct Layout {
-    owners: Vec<Owner>,
+pub(crate) struct Layout/*>NativeLayout*/ {
+    owners/*>leaders*/: Vec<Owner>,
+    /// The durability settings that the cluster reported, as names and values.
     pub(crate) durability: Vec<(String, String)>,
 }
 
-/// One core of one node, and which of the topic's partitions it leads.
+/// One core of one node, with the partitions of the topic that it leads.
 #[derive(Clone, Debug)]
-pub(super) struct Owner {
+pub(super) struct Owner/*>LeaderCore*/ {
     pub address: String,
     pub topic: TopicId,
     pub partitions: Vec<Span>,
 }
 
 impl Layout {
+    /// Looks up the topic and its leaders, and creates the topic if it is missing. Blocks the
+    /// thread.
+    ///
     /// # Errors
-    /// If the broker cannot be reached, or refuses; `Usage` if the topic has too few partitions or other replicas.
+    /// If the broker is unreachable or rejects a request. `Usage` if the topic has too few
+    /// partitions or a different replication factor.
     pub(crate) fn open(settings: &Settings) -> Result<Self, Error> {
         runtime()?.block_on(Self::find(&settings.target))
     }
 
-    async fn find(target: &Target) -> Result<Self, Error> {
+    /// Finds or creates the topic, and requests its leaders, offsets and durability settings.
+    async fn find/*>discover*/(target: &Target) -> Result<Self, Error> {
         let client = connect(target, None).await?;
         find_or_create(&client, target).await?;
         let spans = spans(&client, target).await?;
-        // The node that is asked may hear of a new topic's leaders after they have answered.
-        let until = clock::now() + LEADER_WAIT_MAX;
-        let owners = loop {
+        // The leaders of a new topic may already respond before the queried node has learnt of
+        // them.
+        let deadline = clock::now() + LEADER_WAIT_MAX;
+        let leaders = loop {
             match owners(&client, &client.topic(&target.topic).await?, &spans) {
-                Ok(owners) => break owners,
-                Err(error) if clock::now() >= until => return Err(error),
+                Ok(leaders) => break leaders,
+                Err(error) if clock::now() >= deadline => return Err(error),
                 Err(_) => tokio::time::sleep(LOOK).await,
             }
         };
         Ok(Self {
-            owners,
+            owners: leaders,
             durability: durability(&client, &target.topic).await,
         })
     }
 
-    pub(crate) fn lanes(&self, settings: &Settings, run: u64) -> Result<Vec<Lane>, Error> {
+    /// Builds one codec per producing connection. Their batches are stamped with `run_id`.
+    pub(crate) fn lanes/*>produce_codecs*/(&self, settings: &Settings, run_id: u64) -> Result<Vec<Lane>, Error> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(0));
         let load = &settings.load;
-        let shares = spread(&self.spans(), load.connections);
-        let each = (1..).zip(shares).map(|(seed, share)| {
-            let template = Template::new(load, run, TimestampMs(now), seed)?;
-            Ok(Lane::new(self.owner(share), load.acks, template))
+        let assignments = spread(&self.spans(), load.connections);
+        let codecs = (1..).zip(assignments).map(|(seed, assignment)| {
+            let template = Template::new(load, run_id, TimestampMs(now), seed)?;
+            Ok(Lane::new(self.owner(assignment), load.acks, template))
         });
-        each.collect()
+        codecs.collect()
     }
 
-    pub(crate) fn readers(&self, settings: &Settings) -> Result<Vec<Reader>, Error> {
-        let history = settings.mode.reads_history();
-        let shares = divide(&self.spans(), settings.load.consumers);
-        let each = shares.into_iter();
-        each.map(|share| Reader::new(&self.owner(share), &settings.target.security, history))
+    /// Opens the subscribing connections, and divides the partitions among them.
+    pub(crate) fn readers/*>connect_readers*/(&self, settings: &Settings) -> Result<Vec<Reader>, Error> {
+        let reads_history = settings.mode.reads_history();
+        let assignments = divide(&self.spans(), settings.load.consumers);
+        assignments.into_iter().map(|assignment| Reader::new(&self.owner(assignment), &settings.target.security, reads_history))
             .collect()
     }
 
-    /// Like `readers`, but each may have partitions of several leaders.
-    pub(crate) fn consumers(&self, settings: &Settings) -> Result<Vec<Consumer>, Error> {
-        let history = settings.mode.reads_history();
-        let shares = divide(&[&self.spans().concat()], settings.load.consumers);
-        let each = shares.into_iter();
-        each.map(|share| Consumer::new(&settings.target, &share.partitions, history))
+    /// Connects consumers of the client library, and divides the partitions among them. Each may
+    /// get partitions of several leaders.
+    pub(crate) fn consumers/*>connect_library_consumers*/(&self, settings: &Settings) -> Result<Vec<Consumer>, Error> {
+        let reads_history = settings.mode.reads_history();
+        let assignments = divide(&[&self.spans().concat()], settings.load.consumers);
+        assignments.into_iter().map(|assignment| Consumer::new(&settings.target, &assignment.partitions, reads_history))
             .collect()
     }
 
-    fn spans(&self) -> Vec<&[Span]> {
-        let all = self.owners.iter();
-        all.map(|owner| owner.partitions.as_slice()).collect()
+    /// Returns the partitions of each leader, with their offsets.
+    fn spans/*>spans_by_leader*/(&self) -> Vec<&[Span]> {
+        let leaders = self.owners.iter();
+        leaders.map(|leader| leader.partitions.as_slice()).collect()
     }
 
-    /// An owner with the partitions of one connection.
-    fn owner(&self, share: Share) -> Owner {
+    /// Returns the leader of `assignment`, with only the assigned partitions.
+    fn owner/*>assigned_leader*/(&self, assignment: Share) -> Owner {
         Owner {
-            partitions: share.partitions,
-            ..self.owners[share.owner].clone()
+            partitions: assignment.partitions,
+            ..self.owners[assignment.owner].clone()
         }
     }
 }
 
-/// The partitions by the address of their leader.
-fn owners(client: &Client, topic: &Topic, spans: &[Span]) -> Result<Vec<Owner>, Error> {
+/// Groups the partitions by the address of their leader. Fails if a partition has no leader.
+fn owners/*>group_by_leader*/(client: &Client, topic: &Topic, spans: &[Span]) -> Result<Vec<Owner>, Error> {
     let partitions: BTreeMap<_, _> = topic.partitions.iter().map(|p| (p.index, p)).collect();
     let mut by_address: BTreeMap<String, Vec<Span>> = BTreeMap::new();
     for span in spans {
         let partition = partitions.get(&span.index);
         let Some(partition) = partition.filter(|partition| partition.leader.is_some()) else {
-            let why = format!("partition {} of '{}' is offline", span.index, topic.name);
-            return Err(Error::new(Kind::Refused, why));
+            let message = format!("partition {} of '{}' is offline", span.index, topic.name);
+            return Err(Error::new(Kind::Refused, message));
         };
         let address = client.leader_address(partition)?;
         by_address.entry(address).or_default().push(*span);
     }
-    let owners = by_address.into_iter().map(|(address, partitions)| Owner {
+    let leaders = by_address.into_iter().map(|(address, partitions)| Owner {
         address,
         topic: topic.id,
         partitions,
     });
-    Ok(owners.collect())
+    Ok(leaders.collect())
 }
 
-async fn find_or_create(client: &Client, target: &Target) -> Result<(), Error> {
+/// Creates the topic unless it exists, and checks that it matches `target`.
+async fn find_or_create/*>find_or_create_topic*/(client: &Client, target: &Target) -> Result<(), Error> {
     let name = target.topic.as_str();
-    let mut new = NewTopic::new().partitions(target.partitions);
+    let mut new_topic = NewTopic::new().partitions(target.partitions);
     if let Some(replicas) = target.replicas {
-        new = new.replicas(replicas);
+        new_topic = new_topic.replicas(replicas);
     }
     let exists = ErrorCode::TOPIC_ALREADY_EXISTS.0;
-    match client.create_topic(name, new).await {
+    match client.create_topic(name, new_topic).await {
         Err(error) if error.code() != Some(exists) => return Err(error.into()),
         _ => {}
     }
     let topic = client.topic(name).await?;
-    let told = client.describe_topic(name).await.ok();
-    target.check_topic(topic.partitions.len(), told.map(|told| told.replicas))
+    let description = client.describe_topic(name).await.ok();
+    target.check_topic(topic.partitions.len(), description.map(|description| description.replicas))
 }
 
-async fn spans(client: &Client, target: &Target) -> Result<Vec<Span>, Error> {
-    let ask = async |position: Position| {
-        let wanted = (0..target.partitions).map(|index| (PartitionIndex(index), position));
-        client.offsets(&target.topic, &wanted.collect()).await
+/// Requests the earliest and the latest offset of each partition that the run uses.
+async fn spans/*>fetch_spans*/(client: &Client, target: &Target) -> Result<Vec<Span>, Error> {
+    let list_offsets = async |position: Position| {
+        let positions = (0..target.partitions).map(|index| (PartitionIndex(index), position));
+        client.offsets(&target.topic, &positions.collect()).await
     };
-    let first = ask(Position::Earliest).await?;
-    let end: BTreeMap<PartitionIndex, Offset> = ask(Position::Latest).await?;
+    let first = list_offsets(Position::Earliest).await?;
+    let end: BTreeMap<PartitionIndex, Offset> = list_offsets(Position::Latest).await?;
     let spans = first.into_iter().filter_map(|(index, first)| {
         let end = *end.get(&index)?;
         Some(Span { index, first, end })
@@ -152,15 +165,16 @@ async fn spans(client: &Client, target: &Target) -> Result<Vec<Span>, Error> {
     Ok(spans.collect())
 }
 
-/// What can be learnt; a broker that does not say is left without.
-async fn durability(client: &Client, topic: &str) -> Vec<(String, String)> {
-    let Ok(told) = client.describe_topic(topic).await else {
+/// Returns the topic's replication factor and durability settings, or nothing if the broker doesn't
+/// report them.
+async fn durability/*>fetch_durability*/(client: &Client, topic: &str) -> Vec<(String, String)> {
+    let Ok(description) = client.describe_topic(topic).await else {
         return Vec::new();
     };
-    let mut all = vec![("replicas".to_owned(), told.replicas.to_string())];
-    let configs = told.configs.into_iter();
-    all.extend(
+    let mut settings = vec![("replicas".to_owned(), description.replicas.to_string())];
+    let configs = description.configs.into_iter();
+    settings.extend(
         configs.filter_map(|config| protocol::durability("topic", &config.name, config.value)),
     );
-    all
+    settings
 }

@@ -1,13 +1,13 @@
-//! corelog's native protocol: requests that are encoded once and sent again and again, straight to
-//! the node and core that lead each partition, and subscriptions at the other end.
+//! The driver for corelog's native protocol. Producers send pre-encoded requests straight to the
+//! node and core that lead each partition. Consumers use subscriptions.
 //!
-//! Topics are found through the native client. The load goes through sockets of its own, and ends
-//! where one of them does. Only a run that must outlive a leader goes through the client library:
+//! The native client library looks up the topic. The load goes through the benchmark's own sockets,
+//! which don't reconnect. Only a run that must survive a leader change goes through the library:
 //! see `Settings::follows_leaders`.
 
 mod consumer;
-mod greeting;
-mod lane;
+mod greeting/*>connection*/;
+mod lane/*>produce_codec*/;
 mod layout;
 mod producer;
 mod reader;
@@ -18,5 +18,5 @@ pub(crate) use layout::Layout;
 pub(crate) use producer::Producer;
 pub(crate) use reader::Reader;
 
-/// As the broker's log shows it.
+/// The client's name, as shown in the broker's log.
 const CLIENT_NAME: &str = "corelog-bench";

@@ -1,4 +1,4 @@
-//! Producing by the native client library, which follows a partition to its new leader.
+//! Produces through the native client library, which follows a partition to its new leader.
 
 use std::fmt;
 
@@ -10,7 +10,8 @@ use crate::payload::Records;
 use crate::protocol::{Answer, BUFFERED_BYTES_MAX};
 use crate::{Error, Settings};
 
-pub(crate) struct Producer(corelog_native::Producer);
+/// A corelog-native producer that is bound to the benchmark's topic.
+pub(crate) struct Producer/*>NativeLibraryProducer*/(corelog_native::Producer);
 
 impl fmt::Debug for Producer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -19,6 +20,8 @@ impl fmt::Debug for Producer {
 }
 
 impl Producer {
+    /// Connects to the cluster. The producer is idempotent with `acks=all`.
+    ///
     /// # Errors
     /// If the cluster cannot be reached.
     pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
@@ -38,7 +41,8 @@ impl Producer {
         Ok(Self(builder.build().await?))
     }
 
-    pub(crate) async fn write(&self, partition: PartitionIndex, records: &Records) -> Answer {
+    /// Sends `records` to `partition`, and returns whether they were acknowledged or why not.
+    pub(crate) async fn write/*>produce*/(&self, partition: PartitionIndex, records: &Records) -> Answer {
         match self.deliver(partition, records).await {
             Ok(()) => Answer::Acknowledged,
             Err(error) => Answer::Refused(match error.code() {
@@ -48,6 +52,7 @@ impl Producer {
         }
     }
 
+    /// Queues all `records`, and then waits for their acknowledgements. Returns the first error.
     async fn deliver(
         &self,
         partition: PartitionIndex,
