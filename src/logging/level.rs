@@ -1,10 +1,10 @@
-//! Which lines are logged. It can change while the process runs.
+//! The log level, which can change while the process runs.
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// From the most severe to the least.
+/// The severity of a log line, ordered from the most severe to the least severe.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Level {
     Error,
@@ -15,31 +15,36 @@ pub enum Level {
     Trace,
 }
 
-static CURRENT: AtomicUsize = AtomicUsize::new(Level::Info as usize);
-static CONFIGURED: AtomicUsize = AtomicUsize::new(Level::Info as usize);
+/// The level in effect, as an index into [`Level::ALL`].
+static CURRENT/*>CURRENT_LEVEL*/: AtomicUsize = AtomicUsize::new(Level::Info as usize);
+/// The level from the settings, as an index into [`Level::ALL`].
+static CONFIGURED/*>CONFIGURED_LEVEL*/: AtomicUsize = AtomicUsize::new(Level::Info as usize);
 
-/// Lines of this level and of more severe ones are logged.
+/// Returns the current log level. Lines of this level and of more severe levels are logged.
 pub fn level() -> Level {
     Level::ALL[CURRENT.load(Ordering::Relaxed)]
 }
 
+/// Changes the log level of the whole process. [`reset_level`] reverts the change.
 pub fn set_level(level: Level) {
     CURRENT.store(level as usize, Ordering::Relaxed);
-    // Each place that logs remembers whether it is enabled, so that a disabled line costs one comparison.
+    // Each call site caches whether it is enabled, so that a disabled line costs one comparison.
     tracing::callsite::rebuild_interest_cache();
 }
 
-/// Goes back to the level of the settings.
+/// Restores the log level from the settings.
 pub fn reset_level() {
     set_level(Level::ALL[CONFIGURED.load(Ordering::Relaxed)]);
 }
 
+/// Sets the current log level, and makes it the level that [`reset_level`] restores.
 pub(crate) fn configure_level(level: Level) {
     CONFIGURED.store(level as usize, Ordering::Relaxed);
     set_level(level);
 }
 
 impl Level {
+    /// All levels in the order of declaration, so that `level as usize` is an index.
     const ALL: [Self; 5] = [
         Self::Error,
         Self::Warn,
@@ -48,9 +53,9 @@ impl Level {
         Self::Trace,
     ];
 
-    pub(crate) fn of(level: tracing::Level) -> Self {
-        let found = Self::ALL.into_iter().find(|own| own.to_tracing() == level);
-        found.unwrap_or(Self::Trace)
+    pub(crate) fn of/*>from_tracing*/(level: tracing::Level) -> Self {
+        let matching = Self::ALL.into_iter().find(|candidate| candidate.to_tracing() == level);
+        matching.unwrap_or(Self::Trace)
     }
 
     pub(crate) fn to_tracing(self) -> tracing::Level {
@@ -63,8 +68,8 @@ impl Level {
         }
     }
 
-    /// As syslog and journald number it.
-    pub(crate) fn priority(self) -> u8 {
+    /// Returns the number that syslog and journald use for this level.
+    pub(crate) fn priority/*>syslog_priority*/(self) -> u8 {
         match self {
             Self::Error => 3,
             Self::Warn => 4,
@@ -74,7 +79,7 @@ impl Level {
     }
 }
 
-/// In capitals, as Kafka's tools show it.
+/// Formats the level in capitals, as Kafka's tools do.
 impl fmt::Display for Level {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(self.to_tracing().as_str())
@@ -84,7 +89,7 @@ impl fmt::Display for Level {
 impl FromStr for Level {
     type Err = String;
 
-    /// Also takes the names that Kafka and syslog have beside ours.
+    /// Parses a level, ignoring case. Also accepts the aliases of Kafka and syslog.
     fn from_str(text: &str) -> Result<Self, String> {
         match text.trim().to_lowercase().as_str() {
             "error" | "err" | "fatal" => Ok(Self::Error),

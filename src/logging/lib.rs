@@ -1,6 +1,7 @@
-//! The process's log on standard error: its level, the form of its lines, and the counting of repeats.
+//! Writes the process's log to standard error: filters by level, formats lines, and suppresses
+//! repeats.
 //!
-//! Other crates write lines through `tracing`. This one owns what becomes of them, and never reads what they mean.
+//! Other crates log through `tracing`. This crate owns the output, and never interprets a message.
 
 mod level;
 mod line;

@@ -1,4 +1,4 @@
-//! One line of the log, as text and as JSON.
+//! Formats a log line as text or as JSON.
 
 use std::fmt::{self, Write};
 use std::str::FromStr;
@@ -8,27 +8,31 @@ use tracing::field::{Field, Visit};
 
 use crate::Level;
 
+/// The output format of log lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Format {
+    /// The message, followed by `key=value` pairs.
     #[default]
     Text,
-    /// One object per line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Who reads standard error.
+/// The kind of destination that standard error is connected to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reader {
-    /// It takes a line's priority from its start, and notes the time itself.
+pub(crate) enum Reader/*>StderrTarget*/ {
+    /// systemd's journal, which reads the priority from a `<N>` prefix and adds its own timestamp.
     Journald,
+    /// A terminal, a file or a pipe.
     Other,
 }
 
+/// A log event before formatting. It has no timestamp, so repeated events compare equal.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Line {
+pub(crate) struct Line/*>LogLine*/ {
     pub(crate) level: Level,
     pub(crate) message: String,
-    /// Each with its value as text, and as JSON.
+    /// The structured fields, each as its name, its value as text, and its value as JSON.
     fields: Vec<(&'static str, String, Value)>,
 }
 
@@ -53,18 +57,19 @@ impl Line {
         }
     }
 
+    /// Appends a numeric field.
     pub(crate) fn with_count(mut self, name: &'static str, count: u64) -> Self {
         self.fields.push((name, count.to_string(), count.into()));
         self
     }
 
-    /// With its line end.
-    pub(crate) fn render(&self, format: Format, reader: Reader, time: &str) -> String {
-        let mut out = match reader {
+    /// Formats the line for output, with control characters escaped and a trailing newline.
+    pub(crate) fn render(&self, format: Format, target: Reader, time: &str) -> String {
+        let mut out = match target {
             Reader::Journald => format!("<{}>", self.level.priority()),
             Reader::Other => String::new(),
         };
-        match (format, reader) {
+        match (format, target) {
             (Format::Json, _) => spell_out(&self.json(time), &mut out),
             (Format::Text, Reader::Journald) => spell_out(&self.text(), &mut out),
             (Format::Text, Reader::Other) => {
@@ -77,41 +82,49 @@ impl Line {
         out + "\n"
     }
 
-    fn text(&self) -> String {
+    /// Returns the message, followed by the fields as `key=value` pairs.
+    fn text/*>to_text*/(&self) -> String {
         let fields = self.fields.iter();
         let fields = fields.map(|(name, text, _)| format!(" {name}={text}"));
         fields.fold(self.message.clone(), |line, field| line + &field)
     }
 
-    fn json(&self, time: &str) -> String {
-        let own = [
+    /// Returns the line as a JSON object.
+    fn json/*>to_json*/(&self, time: &str) -> String {
+        let standard_fields = [
             ("time", Value::from(time)),
             ("level", self.level.to_string().into()),
             ("message", self.message.as_str().into()),
         ];
         let fields = self.fields.iter().map(|(name, _, value)| {
-            let is_taken = own.iter().any(|(taken, _)| taken == name);
-            format!("\"{name}{}\":{value}", if is_taken { "_" } else { "" })
+            // A field with the name of a standard field gets a trailing `_`, so that keys stay
+            // unique.
+            let is_reserved = standard_fields.iter().any(|(reserved, _)| reserved == name);
+            format!("\"{name}{}\":{value}", if is_reserved { "_" } else { "" })
         });
-        let all = own
+        let standard_pairs = standard_fields
             .iter()
             .map(|(name, value)| format!("\"{name}\":{value}"));
-        format!("{{{}}}", all.chain(fields).collect::<Vec<_>>().join(","))
+        format!("{{{}}}", standard_pairs.chain(fields).collect::<Vec<_>>().join(","))
     }
 
-    fn push(&mut self, field: &Field, text: String, value: Value) {
+    fn push/*>push_field*/(&mut self, field: &Field, text: String, value: Value) {
         self.fields.push((field.name(), text, value));
     }
 }
 
-/// Clients choose names, so a name could forge a line or command a terminal. JSON stays the same JSON.
-fn spell_out(text: &str, out: &mut String) {
+/// Appends `text` to `out`, and escapes control characters.
+///
+/// Clients choose names that appear in the log. Without escaping, a name could forge a line or send
+/// commands to a terminal. The escapes are those of JSON, so a JSON line keeps its meaning.
+fn spell_out/*>push_escaped*/(text: &str, out: &mut String) {
     for c in text.chars() {
+        // Unicode's line and paragraph separators, and its controls for bidirectional text.
         let is_layout = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
         match c {
             '\n' => out.push_str("\\n"),
             _ if c.is_control() || is_layout => {
-                write!(out, "\\u{:04x}", u32::from(c)).expect("a string takes everything");
+                write!(out, "\\u{:04x}", u32::from(c)).expect("writing to a String cannot fail");
             }
             _ => out.push(c),
         }
@@ -151,8 +164,8 @@ mod tests {
     #[test]
     fn each_reader_gets_its_form() {
         let line = Line::new(Level::Warn, "lost").with_count("node", 3);
-        let check = |format, reader, expected: &str| {
-            assert_eq!(line.render(format, reader, "T"), format!("{expected}\n"));
+        let check = |format, target, expected: &str| {
+            assert_eq!(line.render(format, target, "T"), format!("{expected}\n"));
         };
         let json = r#"{"time":"T","level":"WARN","message":"lost","node":3}"#;
         check(Format::Text, Reader::Other, "T  WARN lost node=3");
@@ -168,7 +181,7 @@ mod tests {
         let text = line.render(Format::Text, Reader::Journald, "T");
         assert_eq!(text, "<6>a\\n<3>b\\u001b[31m\\u009b\\u202e\"grün level=5\n");
         let json = line.render(Format::Json, Reader::Other, "T");
-        let read: Value = serde_json::from_str(&json).unwrap();
-        assert_eq!([&read["message"], &read["level"]], [name, "INFO"]);
+        let parsed: Value = serde_json::from_str(&json).unwrap();
+        assert_eq!([&parsed["message"], &parsed["level"]], [name, "INFO"]);
     }
 }

@@ -1,8 +1,8 @@
-//! Counts lines that repeat, so that they don't bury the others.
+//! Suppresses and counts repeated log lines, so that they don't bury the others.
 //!
-//! A line that equals the one before it is counted, whatever its level. Clients and peers can provoke warnings that
-//! differ in a port or a name, so each place in the code also has a share of warnings per minute. Errors and changes
-//! are never left out unless they are equal.
+//! A line that equals the previous line is only counted, whatever its level. Clients and peers can
+//! provoke warnings that differ in a port or a name, so each call site is also limited to a number
+//! of warnings per minute. Lines of other levels are suppressed only if they are equal.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,31 +10,35 @@ use std::time::{Duration, Instant};
 use crate::Level;
 use crate::line::Line;
 
-/// A count is logged after this at the latest.
-const WINDOW: Duration = Duration::from_secs(60);
-/// Per place and window.
-const WARNINGS_MAX: u64 = 50;
+/// The time after which the count of suppressed lines is logged, and counting restarts.
+const WINDOW/*>SUPPRESSION_WINDOW*/: Duration = Duration::from_secs(60);
+/// The number of warnings that one call site may log per [`WINDOW`].
+const WARNINGS_MAX/*>WARNINGS_PER_WINDOW_MAX*/: u64 = 50;
 
-/// The file and line that log.
-pub(crate) type Place = (&'static str, u32);
+/// The source file and line number of a logging statement.
+pub(crate) type Place/*>CallSite*/ = (&'static str, u32);
 
+/// Replaces repeated log lines and floods of warnings with counts.
 #[derive(Default)]
-pub(crate) struct Repeats {
+pub(crate) struct Repeats/*>RepeatFilter*/ {
+    /// The last line that was written, and how often it has been repeated since.
     last: Option<Run>,
-    /// At most one per place in the code.
+    /// The warnings of the current window, by call site.
     warnings: BTreeMap<Place, Run>,
 }
 
-struct Run {
-    /// The latest.
+/// A log line with the number of its occurrences in one window.
+struct Run/*>CountedLine*/ {
+    /// The line to log with the count: the latest one that was suppressed.
     line: Line,
-    since: Instant,
+    since/*>window_start*/: Instant,
     count: u64,
 }
 
 impl Repeats {
-    /// The lines to write now, in order.
-    pub(crate) fn admit(&mut self, place: Place, line: Line, now: Instant) -> Vec<Line> {
+    /// Passes `line` through the filter, and returns the lines to write now: any counts that are
+    /// due, and then `line` unless it is suppressed.
+    pub(crate) fn admit(&mut self, call_site: Place, line: Line, now: Instant) -> Vec<Line> {
         let mut lines = self.due(now);
         if let Some(last) = self.last.as_mut().filter(|last| last.line == line) {
             last.count += 1;
@@ -46,7 +50,7 @@ impl Repeats {
             count: 0,
         };
         if line.level == Level::Warn {
-            let warnings = self.warnings.entry(place).or_insert(Run {
+            let warnings = self.warnings.entry(call_site).or_insert(Run {
                 line: line.clone(),
                 ..run
             });
@@ -56,35 +60,41 @@ impl Repeats {
                 return lines;
             }
         }
+        // The previous line's count of repeats goes first, to keep the order of events.
         lines.extend(self.last.replace(run).and_then(Run::repeated));
         lines.push(line);
         lines
     }
 
-    /// The counts of windows that have ended.
-    pub(crate) fn due(&mut self, now: Instant) -> Vec<Line> {
+    /// Closes the expired windows, and returns lines that report what they suppressed.
+    pub(crate) fn due/*>take_due_summaries*/(&mut self, now: Instant) -> Vec<Line> {
         self.take(|run| now.saturating_duration_since(run.since) >= WINDOW)
     }
 
-    pub(crate) fn all(&mut self) -> Vec<Line> {
+    /// Closes all windows, and returns lines that report what they suppressed.
+    pub(crate) fn all/*>take_all_summaries*/(&mut self) -> Vec<Line> {
         self.take(|_| true)
     }
 
-    fn take(&mut self, is_over: impl Fn(&Run) -> bool) -> Vec<Line> {
+    /// Closes the windows for which `is_over` holds, and returns lines that report what they
+    /// suppressed.
+    fn take/*>take_summaries*/(&mut self, is_over: impl Fn(&Run) -> bool) -> Vec<Line> {
         let last = self.last.take_if(|run| is_over(run));
         let ended = self.warnings.extract_if(.., |_, run| is_over(run));
-        let left_out = ended.filter_map(|(_, run)| run.left_out());
+        let suppressed = ended.filter_map(|(_, run)| run.left_out());
         let repeated = last.and_then(Run::repeated);
-        repeated.into_iter().chain(left_out).collect()
+        repeated.into_iter().chain(suppressed).collect()
     }
 }
 
 impl Run {
-    fn repeated(self) -> Option<Line> {
+    /// Returns the line with a `repeats` field, or `None` if it was not repeated.
+    fn repeated/*>into_repeat_summary*/(self) -> Option<Line> {
         (self.count > 0).then(|| self.line.with_count("repeats", self.count))
     }
 
-    fn left_out(self) -> Option<Line> {
+    /// Returns the line with the number of warnings above the limit, or `None` if there were none.
+    fn left_out/*>into_flood_summary*/(self) -> Option<Line> {
         let count = self.count.saturating_sub(WARNINGS_MAX);
         (count > 0).then(|| self.line.with_count("similar_lines_left_out", count))
     }
@@ -94,15 +104,15 @@ impl Run {
 mod tests {
     use super::*;
 
-    const PLACE: Place = ("a.rs", 1);
+    const PLACE/*>CALL_SITE*/: Place = ("a.rs", 1);
 
     #[test]
     fn equal_lines_are_counted_and_the_order_stays() {
         let mut repeats = Repeats::default();
         let now = Instant::now();
         let [lost, back] = ["lost", "back"].map(|text| Line::new(Level::Error, text));
-        let all = [&lost, &lost, &lost, &back, &lost, &lost].into_iter();
-        let written = all.flat_map(|line| repeats.admit(PLACE, line.clone(), now));
+        let lines = [&lost, &lost, &lost, &back, &lost, &lost].into_iter();
+        let written = lines.flat_map(|line| repeats.admit(PLACE, line.clone(), now));
         let counted = |count| lost.clone().with_count("repeats", count);
         assert_eq!(
             written.collect::<Vec<_>>(),
@@ -118,8 +128,8 @@ mod tests {
         let mut repeats = Repeats::default();
         let now = Instant::now();
         let line = |level, port| Line::new(level, "closed").with_count("port", port);
-        let mut written = |place, level, now| {
-            let admit = |port| repeats.admit(place, line(level, port), now);
+        let mut written = |call_site, level, now| {
+            let admit = |port| repeats.admit(call_site, line(level, port), now);
             (0..200).flat_map(admit).collect::<Vec<_>>()
         };
         assert_eq!(written(PLACE, Level::Warn, now).len(), 50);

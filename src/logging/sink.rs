@@ -1,4 +1,4 @@
-//! Takes the events of `tracing`, and writes them to standard error.
+//! Receives the events of `tracing`, and writes them to standard error.
 
 use std::io::{self, Write};
 use std::os::fd::AsFd;
@@ -16,6 +16,7 @@ use crate::level::{Level, configure_level, level};
 use crate::line::{Format, Line, Reader};
 use crate::repeats::Repeats;
 
+/// The output state that all threads share. Its lock is held while a line is written.
 static SINK: LazyLock<Mutex<Sink>> = LazyLock::new(|| {
     Mutex::new(Sink {
         format: Format::Text,
@@ -24,21 +25,23 @@ static SINK: LazyLock<Mutex<Sink>> = LazyLock::new(|| {
     })
 });
 
-struct Sink {
+/// The state for writing log lines to standard error.
+struct Sink/*>LogSink*/ {
     format: Format,
-    reader: Reader,
+    reader/*>target*/: Reader,
     repeats: Repeats,
 }
 
-struct Events;
+/// The `tracing` layer that filters events by level and writes them to standard error.
+struct Events/*>StderrLayer*/;
 
-/// From now on, this process logs. Further calls change nothing.
+/// Installs the global `tracing` subscriber, which turns logging on. Further calls have no effect.
 pub fn install() {
     let subscriber = tracing_subscriber::registry().with(Events);
     tracing::subscriber::set_global_default(subscriber).ok();
 }
 
-/// Applies a broker's settings.
+/// Applies the log level and format from the settings.
 pub fn configure(level: Level, format: Format) {
     write(|sink| {
         sink.format = format;
@@ -47,9 +50,11 @@ pub fn configure(level: Level, format: Format) {
     configure_level(level);
 }
 
-/// Logs the counts that are due. Call it now and then, or else a count waits for the next line.
+/// Logs the counts of suppressed lines whose window has expired. Call it periodically; otherwise a
+/// count is delayed until the next line.
 ///
-/// It doesn't wait for another thread's line: standard error may hang, and the caller must go on to report that thread.
+/// Returns at once if another thread is writing a line. Standard error may block, and the caller
+/// must stay able to report the blocked thread.
 pub fn log_due_repeats() {
     let mut sink = match SINK.try_lock() {
         Ok(sink) => sink,
@@ -60,33 +65,39 @@ pub fn log_due_repeats() {
     print(&sink, lines);
 }
 
-/// Logs all counts, before the process ends.
+/// Logs all pending counts of suppressed lines. Call it before the process exits.
 pub fn flush_repeats() {
     write(|sink| sink.repeats.all());
 }
 
-fn write(step: impl FnOnce(&mut Sink) -> Vec<Line>) {
+/// Runs `update` on the locked sink, and prints the lines that it returns.
+fn write/*>update_and_print*/(update: impl FnOnce(&mut Sink) -> Vec<Line>) {
     let mut sink = SINK.lock().unwrap_or_else(PoisonError::into_inner);
-    let lines = step(&mut sink);
+    let lines = update(&mut sink);
     print(&sink, lines);
 }
 
-fn print(sink: &Sink, lines: Vec<Line>) {
+/// Writes `lines` to standard error, each with the current time.
+fn print/*>print_lines*/(sink: &Sink, lines: Vec<Line>) {
     for line in lines {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time)).ok();
         let text = line.render(sink.format, sink.reader, &time);
-        // Nobody may read the log any more, and the broker serves all the same.
+        // Ignore errors: the broker keeps serving even if the reader of its log has gone.
         io::stderr().write_all(text.as_bytes()).ok();
     }
 }
 
-/// systemd names the device and inode of its stream. The variable alone says nothing, because children inherit it.
-fn reader() -> Reader {
-    let own = io::stderr().as_fd().try_clone_to_owned();
-    let own = own.and_then(|fd| std::fs::File::from(fd).metadata());
-    match (own, std::env::var("JOURNAL_STREAM")) {
-        (Ok(own), Ok(named)) if named == format!("{}:{}", own.dev(), own.ino()) => Reader::Journald,
+/// Detects whether standard error is connected to journald.
+///
+/// systemd puts the device and inode of its stream into `JOURNAL_STREAM`. They must be compared
+/// with standard error, because a child process inherits the variable even if its output is
+/// redirected.
+fn reader/*>detect_stderr_target*/() -> Reader {
+    let stderr = io::stderr().as_fd().try_clone_to_owned();
+    let stderr = stderr.and_then(|fd| std::fs::File::from(fd).metadata());
+    match (stderr, std::env::var("JOURNAL_STREAM")) {
+        (Ok(stderr), Ok(stream)) if stream == format!("{}:{}", stderr.dev(), stderr.ino()) => Reader::Journald,
         _ => Reader::Other,
     }
 }
@@ -94,8 +105,8 @@ fn reader() -> Reader {
 impl<S: Subscriber> Layer<S> for Events {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
         // The benchmark reports the errors of its client itself.
-        let is_of_client = metadata.target().starts_with("corelog_native");
-        metadata.is_event() && !is_of_client && Level::of(*metadata.level()) <= level()
+        let is_from_native_client = metadata.target().starts_with("corelog_native");
+        metadata.is_event() && !is_from_native_client && Level::of(*metadata.level()) <= level()
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -106,8 +117,8 @@ impl<S: Subscriber> Layer<S> for Events {
         let metadata = event.metadata();
         let mut line = Line::new(Level::of(*metadata.level()), "");
         event.record(&mut line);
-        let place = (metadata.file().unwrap_or(""), metadata.line().unwrap_or(0));
-        write(|sink| sink.repeats.admit(place, line, Instant::now()));
+        let call_site = (metadata.file().unwrap_or(""), metadata.line().unwrap_or(0));
+        write(|sink| sink.repeats.admit(call_site, line, Instant::now()));
     }
 }
 
@@ -118,8 +129,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_hangs_does_not_stop_the_look_for_due_counts() {
-        let _hangs = SINK.lock().unwrap();
+    fn a_line_that_hangs_does_not_stop_the_look_for_due_counts/*>a_blocked_write_does_not_block_the_check_for_due_counts*/() {
+        let _blocked_writer = SINK.lock().unwrap();
         let (done, is_done) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             log_due_repeats();

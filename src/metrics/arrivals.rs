@@ -1,92 +1,109 @@
-//! When the records of a partition arrived, for a group's lag in seconds.
+//! Estimates when the records of a partition arrived, to compute a consumer group's lag in seconds.
 //!
-//! The records' own timestamps would need a read from the disk, and a producer may set them to anything. So the high
-//! watermark is watched instead. Old stretches are merged, and their records are taken to have come evenly.
+//! The records' own timestamps would need a disk read, and a producer may set them to anything. So
+//! the high watermark is sampled instead. Old spans between samples are merged, and their records
+//! are assumed to have arrived at an even rate.
 
-/// With so many, a stretch is at most a third as long as it is old, over a week of steady writes.
-const STRETCHES_MAX: usize = 64;
+/// The number of spans kept per partition. Over a week of steady writes, this keeps a span's length
+/// within a third of its age.
+const STRETCHES_MAX/*>SPANS_MAX*/: usize = 64;
 
-/// Times are seconds of any clock that doesn't jump.
+/// A bounded history of a partition's high watermark, from which the age of a record is estimated.
+/// Times are in seconds on any monotonic clock.
 #[derive(Clone, Debug)]
-pub struct Arrivals {
-    /// Ascending. The first one has all that was there at the first look.
-    stretches: Vec<Stretch>,
-    looked: f64,
+pub struct Arrivals/*>ArrivalTimes*/ {
+    /// The spans in offset order. The first covers all records that existed at the first
+    /// observation.
+    stretches/*>spans*/: Vec<Stretch>,
+    /// The time of the last observation, in seconds.
+    looked/*>last_observed*/: f64,
 }
 
-/// The records from the end of the stretch before up to `end` (exclusive) came between these times.
+/// A range of offsets, and the period in which their records arrived.
 #[derive(Clone, Copy, Debug)]
-struct Stretch {
+struct Stretch/*>ArrivalSpan*/ {
+    /// The start of the period, in seconds.
     from: f64,
+    /// The end of the period, in seconds.
     until: f64,
-    end: i64,
+    /// The end of the range (exclusive). The range starts where the previous span ends.
+    end/*>end_offset*/: i64,
 }
 
 impl Arrivals {
-    pub fn new(now: f64, end: i64) -> Self {
+    /// Starts the history with its first observation.
+    pub fn new(now: f64, high_watermark: i64) -> Self {
         let from = now;
         let until = now;
         Self {
-            stretches: vec![Stretch { from, until, end }],
+            stretches: vec![Stretch { from, until, end: high_watermark }],
             looked: now,
         }
     }
 
-    /// The high watermark at the last look.
-    pub fn end(&self) -> i64 {
+    /// Returns the high watermark at the last observation.
+    pub fn end/*>high_watermark*/(&self) -> i64 {
         self.stretches.last().map_or(0, |last| last.end)
     }
 
-    /// The time of the last look.
-    pub fn looked(&self) -> f64 {
+    /// Returns the time of the last observation, in seconds.
+    pub fn looked/*>last_observed*/(&self) -> f64 {
         self.looked
     }
 
-    pub fn look(&mut self, now: f64, end: i64) {
+    /// Records the high watermark at the time `now`. If it has moved back, discards the arrival
+    /// times beyond it.
+    pub fn look/*>observe*/(&mut self, now: f64, high_watermark: i64) {
         let from = std::mem::replace(&mut self.looked, now);
-        if end > self.end() {
+        if high_watermark > self.end() {
             if self.stretches.len() == STRETCHES_MAX {
                 self.merge_two(now);
             }
             let until = now;
-            return self.stretches.push(Stretch { from, until, end });
+            return self.stretches.push(Stretch { from, until, end: high_watermark });
         }
-        // A replica that trails the leader tells it now, or the log has lost its end.
-        let at = self.stretches.partition_point(|stretch| stretch.end < end);
-        self.stretches.truncate(at + 1);
-        self.stretches[at].end = end;
+        // The high watermark moves back if a replica that trails the leader reports it now, or if
+        // the log has lost its end.
+        let index = self.stretches.partition_point(|span| span.end < high_watermark);
+        self.stretches.truncate(index + 1);
+        self.stretches[index].end = high_watermark;
     }
 
-    /// For how long the record at this offset has been there. None if it isn't there yet.
-    pub fn age(&self, now: f64, offset: i64) -> Option<f64> {
-        let at = self
+    /// Estimates how long ago the record at `offset` arrived. Returns `None` if it has not arrived
+    /// yet.
+    pub fn age/*>age_seconds*/(&self, now: f64, offset: i64) -> Option<f64> {
+        let index = self
             .stretches
-            .partition_point(|stretch| stretch.end <= offset);
-        let stretch = self.stretches.get(at)?;
-        let Some(before) = at.checked_sub(1) else {
-            return Some(now - stretch.until);
+            .partition_point(|span| span.end <= offset);
+        let span = self.stretches.get(index)?;
+        let Some(previous) = index.checked_sub(1) else {
+            // The record existed at the first observation, so this is only a lower bound.
+            return Some(now - span.until);
         };
-        let first = self.stretches[before].end;
-        let part = (offset - first + 1) as f64 / (stretch.end - first) as f64;
-        Some(now - stretch.from - part * (stretch.until - stretch.from))
+        let start_offset = self.stretches[previous].end;
+        let fraction = (offset - start_offset + 1) as f64 / (span.end - start_offset) as f64;
+        Some(now - span.from - fraction * (span.until - span.from))
     }
 
-    /// The age of the oldest record that was seen to arrive after `since`.
+    /// Returns the age in seconds of the oldest record that was seen to arrive after `since`.
     pub fn age_since(&self, now: f64, since: f64) -> Option<f64> {
-        let first = self.stretches[1..].iter().find(|one| one.until > since)?;
+        let first = self.stretches[1..].iter().find(|span| span.until > since)?;
         Some(now - first.from.max(since))
     }
 
-    /// The neighbours that are shortest together, compared with their age. The first stretch stays as it is.
-    fn merge_two(&mut self, now: f64) {
-        let blur = |at: usize| {
-            let from = self.stretches[at].from;
-            let until = self.stretches[at + 1].until;
-            (at, (until - from) / (now - until + 1.0))
+    /// Merges the two adjacent spans whose combined length is smallest relative to their age. The
+    /// first span is never merged.
+    fn merge_two/*>merge_shortest_pair*/(&mut self, now: f64) {
+        let relative_length = |index: usize| {
+            let from = self.stretches[index].from;
+            let until = self.stretches[index + 1].until;
+            (index, (until - from) / (now - until + 1.0))
         };
-        let pairs = (1..self.stretches.len() - 1).map(blur);
-        if let Some((at, _)) = pairs.min_by(|one, other| one.1.total_cmp(&other.1)) {
-            self.stretches[at].from = self.stretches.remove(at).from;
+        let pairs = (1..self.stretches.len() - 1).map(relative_length);
+        if let Some((index, _)) = pairs.min_by(|a, b| a.1.total_cmp(&b.1)) {
+            // The right side is evaluated first, so the assignment extends the later span of the
+            // pair.
+            self.stretches[index].from = self.stretches.remove(index).from;
         }
     }
 }
@@ -107,8 +124,8 @@ mod tests {
         }
         assert_eq!(arrivals.stretches.len(), STRETCHES_MAX);
         for age in [1, 10, 300, 3_600, 13_000, 20_000, 57_000, 99_000] {
-            let found = arrivals.age(100_000.0, ends[100_000 - age] - 1).unwrap();
-            assert!((found / age as f64 - 1.0).abs() < 0.25, "{found} for {age}");
+            let estimate = arrivals.age(100_000.0, ends[100_000 - age] - 1).unwrap();
+            assert!((estimate / age as f64 - 1.0).abs() < 0.25, "{estimate} for {age}");
         }
         assert_eq!(arrivals.age(100_000.0, 0), Some(100_000.0));
         assert_eq!(arrivals.age(100_000.0, arrivals.end()), None);

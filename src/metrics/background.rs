@@ -1,15 +1,16 @@
-//! The figures of the disk's background work.
+//! Metrics of the disk's background work.
 
 use crate::latencies::Latencies;
 
-/// One kind of the disk's background work, on all cores together.
+/// The metrics of one kind of background disk work in one interval, summed over all cores.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct BackgroundFigures {
+pub struct BackgroundFigures/*>BackgroundWorkMetrics*/ {
     /// The kind's name, such as `settling`.
     pub kind: &'static str,
     /// The bytes that are still to be read, written or deleted.
     pub backlog_bytes: u64,
+    /// The bytes that were read, written or deleted in the interval.
     pub done_bytes: u64,
-    /// How long the work held a core before other tasks could run.
+    /// How long each step of the work held a core before other tasks could run.
     pub steps: Latencies,
 }

@@ -1,230 +1,266 @@
-//! What one node has measured in one interval of about a second.
+//! The metrics that one node has measured in one interval of about a second.
 //!
-//! A count is that of the interval, not a total since the start. All else is the state at the interval's end.
+//! Counts cover the interval; they are not totals since the start. All other values describe the
+//! state at the end of the interval.
 
 use crate::{BackgroundFigures, Disk, Group, Hint, Latencies, Mirror, SlowProduce};
 
-/// So many topics, groups and clients are named. The rest of each is summed up in one row.
-pub const NAMED_MAX: usize = 1_000;
-/// So many of the busiest partitions are named.
+/// The number of topics, of groups and of clients that get a row of their own. The rest of each
+/// list is summed into one row.
+pub const NAMED_MAX/*>NAMED_ROWS_MAX*/: usize = 1_000;
+/// The number of busiest partitions that a node lists.
 pub const HOT_PARTITIONS_MAX: usize = 20;
-/// The name of the row that sums up the rest. No topic can have it.
-pub const REST: &str = "(other)";
+/// The name of the row that sums up all items without a row of their own. It is not a valid topic
+/// name.
+pub const REST/*>OTHER_ROW_NAME*/: &str = "(other)";
 
-/// See the module.
+/// Everything that one node has measured in one interval of about a second.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Figures {
+pub struct Figures/*>IntervalMetrics*/ {
     pub node: i32,
     /// The end of the interval, in milliseconds since 1970.
-    pub at_ms: i64,
+    pub at_ms/*>end_ms*/: i64,
     /// The length of the interval.
     pub seconds: f64,
     pub cluster: ClusterFigures,
-    /// The other nodes, by id.
+    /// The other nodes, ordered by id.
     pub peers: Vec<PeerFigures>,
     pub cores: Vec<CoreFigures>,
-    /// The APIs that were used in the interval.
+    /// The request metrics of each API that was used in the interval.
     pub requests: Vec<RequestFigures>,
-    /// Of those that were timed, and committed in the interval.
+    /// The slowest of the timed produce requests that were committed in the interval.
     pub slowest_produce: Option<SlowProduce>,
     pub disk: Disk,
-    /// Of the journals of all cores.
+    /// The durations of the journal flushes of all cores.
     pub flushes: Latencies,
-    /// For how long the oldest flush has run that has not ended yet.
+    /// The age of the oldest flush that is still in progress.
     pub flush_running_seconds: f64,
     pub background: Vec<BackgroundFigures>,
-    /// The largest first, and [`REST`] last.
+    /// The named topics, largest first, followed by the row [`REST`].
     pub topics: Vec<TopicFigures>,
-    /// The busiest first. Only partitions that this node leads, and that had traffic.
+    /// The partitions that this node leads and that had traffic, busiest first.
     pub hot_partitions: Vec<PartitionFigures>,
-    /// The groups that this node coordinates: the largest lag first, and [`REST`] last.
+    /// The consumer groups that this node coordinates, largest lag first, followed by the row
+    /// [`REST`].
     pub groups: Vec<Group>,
-    /// The topics and groups that [`REST`] sums up. They have no series, but the status has them.
+    /// The topics that the row [`REST`] sums up. They appear in the status, but have no Prometheus
+    /// series.
     pub other_topics: Vec<TopicFigures>,
+    /// The groups that the row [`REST`] sums up. They appear in the status, but have no Prometheus
+    /// series.
     pub other_groups: Vec<Group>,
-    /// The costliest of the last minutes first, and [`REST`] last.
+    /// The named clients, ordered by their cost in the last minutes with the highest first,
+    /// followed by the row [`REST`].
     pub clients: Vec<ClientFigures>,
-    /// Of the partitions that this node leads, by topic, the worst first.
+    /// The mirrored partitions that this node leads, summed by topic, worst state first.
     pub mirrors: Vec<Mirror>,
-    /// Filled in by [`crate::Monitor`].
+    /// The node's active hints. [`crate::Monitor`] fills them in.
     pub hints: Vec<Hint>,
 }
 
-/// The whole cluster, as this node sees it. No other node is asked, so it is current without a quorum too.
+/// The state of the cluster as this node sees it. It needs no request to another node, so it is
+/// current even without a quorum.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct ClusterFigures {
-    /// With this one.
+pub struct ClusterFigures/*>ClusterMetrics*/ {
+    /// The number of nodes, including this one.
     pub nodes: u32,
-    /// None while there is none that this node reaches.
+    /// The node id of the active controller, or `None` if this node can't reach one.
     pub controller: Option<i32>,
-    /// This node reaches a majority of the controller quorum.
+    /// Whether this node can reach a majority of the controller quorum.
     pub has_quorum: bool,
-    /// All nodes read reports above 256 KiB. They do from feature level 6 on.
-    pub reads_long_reports: bool,
+    /// Whether all nodes accept reports above 256 KiB, as they do from feature level 6 on.
+    pub reads_long_reports/*>supports_long_reports*/: bool,
     pub partitions: u32,
-    /// Of those, led by this node.
-    pub led: u32,
+    /// The number of partitions that this node leads.
+    pub led/*>leader_partitions*/: u32,
     pub degraded: Degraded,
-    /// Leaderships that this node has won in the interval, by reason: `start`, `transfer`, `leader_lost`, `timeout`.
+    /// The leader elections that this node has won in the interval, by reason: `start`, `transfer`,
+    /// `leader_lost`, `timeout`.
     pub elections: Vec<Count>,
-    /// Partitions whose replicas are changing, by reason: `requested`, `drain`, `replicas`, `balance`.
+    /// The number of partitions that are being reassigned, by reason: `requested`, `drain`,
+    /// `replicas`, `balance`.
     pub moving: Vec<Count>,
 }
 
-/// Counts of partitions. A partition may count in several.
+/// The number of partitions in each degraded state. A partition may be in several states.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Degraded {
+pub struct Degraded/*>DegradedPartitionCounts*/ {
     pub offline: u32,
     pub under_replicated: u32,
     pub below_min_isr: u32,
 }
 
+/// A count with a label, such as the name of an error or the reason for an election.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Count {
+pub struct Count/*>NamedCount*/ {
     pub name: String,
     pub count: u64,
 }
 
+/// The reachability and replication lag of another node, as this node sees them.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct PeerFigures {
+pub struct PeerFigures/*>PeerMetrics*/ {
     pub node: i32,
     pub is_reachable: bool,
-    /// What it lacks of the partitions that this node leads, estimated from the mean size of their batches.
+    /// The bytes that the peer has yet to replicate from the partitions that this node leads,
+    /// estimated from their mean batch size.
     pub lag_bytes: u64,
-    /// The longest time since it last had all committed records of one of these partitions.
+    /// The longest time since the peer was last caught up with the committed records of a partition
+    /// that this node leads.
     pub lag_seconds: f64,
-    /// Its replicas that are not in the ISR, whoever leads them.
+    /// The number of the peer's replicas that are not in the ISR, whichever node leads them.
     pub out_of_sync: u32,
-    /// This node sends what it lacks more slowly, for the sake of producers.
+    /// Whether this node slows down the peer's catch-up, to protect the latency of producers.
     pub is_repair_yielding: bool,
 }
 
+/// The utilization of one core in one interval, and the topics that caused it.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct CoreFigures {
+pub struct CoreFigures/*>CoreMetrics*/ {
     pub core: u16,
-    /// The part of the interval in which it worked, from 0 to 1. Spinning is not work.
-    pub busy: f64,
-    /// The five topics with most of its work, the first with most.
+    /// The fraction of the interval in which the core worked, from 0 to 1. Spinning doesn't count.
+    pub busy/*>busy_fraction*/: f64,
+    /// The five topics that caused most of the core's work, largest share first.
     pub topics: Vec<TopicShare>,
 }
 
+/// The share of one core's work that a topic caused.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct TopicShare {
+pub struct TopicShare/*>TopicCoreShare*/ {
     pub topic: String,
-    /// Of the core's work for partitions, from 0 to 1. It is estimated from batches, reads and bytes.
+    /// The topic's fraction of the core's work for partitions, from 0 to 1. It is estimated from
+    /// batches, reads and bytes.
     pub share: f64,
-    /// Its partition with most of that work, led here or not, and the share of that one.
+    /// The topic's partition that caused the most work on this core, as leader or follower.
     pub partition: i32,
+    /// The fraction of the core's work for partitions that `partition` alone caused.
     pub partition_share: f64,
 }
 
-/// A step on the way of a request.
+/// A stage in the processing of a request, whose duration is measured.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Phase {
-    /// It has been read, and waits behind earlier requests of its connection.
+pub enum Phase/*>RequestPhase*/ {
+    /// The request has been read, and waits behind earlier requests of its connection.
     Queue,
-    /// From there until its response is ready. A fetch waits for records here.
+    /// The time from leaving the queue until the response is ready. A fetch waits for records here.
     Handle,
-    /// Of a produce, and a part of `Handle`: until the core that owns the partition has appended the batch.
+    /// The first part of `Handle` for a produce: until the core that owns the partition has
+    /// appended the batch.
     Hop,
-    /// Of a produce, and a part of `Handle`: from there until the batch is durable on the leader.
+    /// The second part of `Handle` for a produce: from the append until the batch is durable on the
+    /// leader.
     Flush,
-    /// Of a produce, and a part of `Handle`: from there until a quorum has the batch.
+    /// The third part of `Handle` for a produce: from the leader's flush until a quorum has the
+    /// batch.
     Replication,
-    /// Until the socket has taken the response.
+    /// The time from when the response is ready until the socket has accepted it.
     Send,
     /// `Queue`, `Handle` and `Send` together.
     Total,
 }
 
+/// The request count, errors and latencies of one API in one interval.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct RequestFigures {
-    /// Kafka's name, such as `Produce`. Both protocols count together where they have the same name.
+pub struct RequestFigures/*>ApiMetrics*/ {
+    /// The API's name in Kafka, such as `Produce`. Requests of the native protocol with the same
+    /// name are included.
     pub api: String,
     pub count: u64,
-    /// Responses with an error, by the name of their first one: `NOT_LEADER_OR_FOLLOWER`.
+    /// The number of responses with an error, by the name of their first error, such as
+    /// `NOT_LEADER_OR_FOLLOWER`.
     pub errors: Vec<Count>,
-    /// Those that ended in the interval.
+    /// The durations of the request phases that ended in the interval.
     pub phases: Vec<(Phase, Latencies)>,
 }
 
-/// What clients have written and read on this node. So the sum over all nodes is that of the cluster.
+/// The data that clients have produced to (`in`) and consumed from (`out`) this node. Replication
+/// is not included, so the sum over all nodes is the cluster's traffic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Traffic {
+pub struct Traffic/*>ClientTraffic*/ {
     pub in_bytes: u64,
     pub in_records: u64,
     pub in_batches: u64,
     pub out_bytes: u64,
 }
 
+/// The traffic, size and health of one topic on this node in one interval.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct TopicFigures {
+pub struct TopicFigures/*>TopicMetrics*/ {
     pub name: String,
-    /// In the whole cluster.
+    /// The number of the topic's partitions in the whole cluster.
     pub partitions: u32,
     pub degraded: Degraded,
     pub traffic: Traffic,
-    /// What this node's replicas have committed, as leaders or followers. Its disk grows by that.
+    /// The bytes that this node's replicas have committed, as leaders or followers. Disk usage
+    /// grows by this amount.
     pub written_bytes: u64,
-    /// How many of its partitions have a replica on this node.
+    /// The number of the topic's partitions that have a replica on this node.
     pub replicas: u32,
-    /// Of this node's replicas.
+    /// The total size of the topic's replicas on this node.
     pub size_bytes: u64,
 }
 
+/// The traffic and CPU share of one busy partition in one interval.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct PartitionFigures {
+pub struct PartitionFigures/*>PartitionMetrics*/ {
     pub topic: String,
     pub partition: i32,
+    /// The core that owns the partition.
     pub core: u16,
     pub traffic: Traffic,
-    /// As [`TopicShare::share`].
+    /// The partition's fraction of its core's work, estimated like [`TopicShare::share`].
     pub core_share: f64,
 }
 
+/// The activity of one client in one interval. A client is a principal together with a client id.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct ClientFigures {
-    /// With `User:`.
+pub struct ClientFigures/*>ClientMetrics*/ {
+    /// The principal, including the prefix `User:`.
     pub principal: String,
-    /// Any text that the client has chosen, cut to 128 bytes.
+    /// The `client.id`, which can be any text, truncated to 128 bytes.
     pub client_id: String,
-    /// The IP address of one of its connections.
+    /// The IP address of one of the client's connections.
     pub address: String,
-    /// Open on this node.
+    /// The number of the client's open connections to this node.
     pub connections: u32,
     pub requests: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    /// Of the requests, and of the received bytes.
+    /// The number of produce requests, which `requests` includes.
     pub produce_requests: u64,
+    /// The size of the produce requests, which `received_bytes` includes.
     pub produce_bytes: u64,
-    /// For how long the cores of its connections have worked on its requests. Waiting doesn't count.
+    /// The time that the cores of the client's connections have spent on its requests. Waiting
+    /// doesn't count.
     pub busy_seconds: f64,
 }
 
 impl Figures {
-    pub fn request(&self, api: &str) -> Option<&RequestFigures> {
+    /// Returns the metrics of the API with this name, or `None` if it was not used in the interval.
+    pub fn request/*>api_metrics*/(&self, api: &str) -> Option<&RequestFigures> {
         self.requests.iter().find(|request| request.api == api)
     }
 
-    /// Of all topics.
-    pub fn traffic(&self) -> Traffic {
-        let mut all = Traffic::default();
+    /// Returns the client traffic, summed over all topics.
+    pub fn traffic/*>total_traffic*/(&self) -> Traffic {
+        let mut total = Traffic::default();
         for topic in &self.topics {
-            all += topic.traffic;
+            total += topic.traffic;
         }
-        all
+        total
     }
 }
 
 impl RequestFigures {
+    /// Returns the durations of `phase`, if any were recorded.
     pub fn phase(&self, phase: Phase) -> Option<&Latencies> {
-        let found = self.phases.iter().find(|(known, _)| *known == phase);
-        found.map(|(_, latencies)| latencies)
+        let entry = self.phases.iter().find(|(candidate, _)| *candidate == phase);
+        entry.map(|(_, latencies)| latencies)
     }
 }
 
 impl Phase {
+    /// Returns the value of the Prometheus label `phase`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Queue => "queue",

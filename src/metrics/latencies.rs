@@ -4,21 +4,24 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// A longer duration counts as this one, in microseconds: an hour.
-const MICROS_MAX: u64 = 3_600_000_000;
-/// One decimal digit makes 16 buckets for each power of two, whose middles are within 3.2 % of their values.
-const DIGITS: u8 = 1;
+/// The longest duration that a histogram distinguishes: one hour. Longer durations count as this
+/// value.
+const MICROS_MAX/*>DURATION_US_MAX*/: u64 = 3_600_000_000;
+/// The precision of a histogram. One decimal digit gives 16 buckets per power of two, so a bucket's
+/// midpoint is within 3.2 % of its values.
+const DIGITS/*>SIGNIFICANT_DIGITS*/: u8 = 1;
 
-/// Takes the durations of one interval.
-pub struct Recorder {
+/// Records the durations of one interval in a histogram.
+pub struct Recorder/*>LatencyRecorder*/ {
     histogram: Histogram<u64>,
     sum_seconds: f64,
 }
 
-/// How long things took. Those of several intervals can be merged.
+/// A distribution of durations. The histograms of several intervals can be merged.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Latencies {
-    /// Microseconds and how many took about so long, ascending. At most 500.
+pub struct Latencies/*>LatencyHistogram*/ {
+    /// The non-empty buckets in ascending order, each as its midpoint in microseconds and its
+    /// count. There are at most 500.
     buckets: Vec<(u64, u64)>,
     sum_seconds: f64,
 }
@@ -33,18 +36,19 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// So many took this long.
-    pub fn record(&mut self, took: Duration, count: u64) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(MICROS_MAX);
+    /// Records `count` operations that each took `duration`.
+    pub fn record(&mut self, duration: Duration, count: u64) {
+        let micros = u64::try_from(duration.as_micros()).unwrap_or(MICROS_MAX);
         self.histogram
             .saturating_record_n(micros.min(MICROS_MAX), count);
-        self.sum_seconds += took.as_secs_f64() * count as f64;
+        self.sum_seconds += duration.as_secs_f64() * count as f64;
     }
 
-    pub fn finish(&self) -> Latencies {
+    /// Returns the distribution recorded so far, without resetting the recorder.
+    pub fn finish/*>to_histogram*/(&self) -> Latencies {
         let buckets = self.histogram.iter_recorded().map(|bucket| {
-            let middle = self.histogram.median_equivalent(bucket.value_iterated_to());
-            (middle, bucket.count_at_value())
+            let midpoint = self.histogram.median_equivalent(bucket.value_iterated_to());
+            (midpoint, bucket.count_at_value())
         });
         Latencies {
             buckets: buckets.collect(),
@@ -54,18 +58,19 @@ impl Recorder {
 }
 
 impl Latencies {
-    /// So many that all took this long.
-    pub fn of(took: Duration, count: u64) -> Self {
+    /// Creates a histogram of `count` operations that each took `duration`.
+    pub fn of/*>from_duration*/(duration: Duration, count: u64) -> Self {
         let mut recorder = Recorder::default();
-        recorder.record(took, count);
+        recorder.record(duration, count);
         recorder.finish()
     }
 
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.count_within(f64::INFINITY)
     }
 
-    /// How many took at most so many seconds.
+    /// Returns the number of durations of at most `seconds`.
     pub fn count_within(&self, seconds: f64) -> u64 {
         let end = self
             .buckets
@@ -78,33 +83,34 @@ impl Latencies {
         self.sum_seconds
     }
 
-    /// None if there is none.
+    /// Returns the mean duration, or `None` if the histogram is empty.
     pub fn mean_seconds(&self) -> Option<f64> {
         let count = self.count();
         (count > 0).then(|| self.sum_seconds / count as f64)
     }
 
-    /// The time within which this part of them ended: 0.99 for p99. None if there is none.
+    /// Returns the duration at `quantile` (0.99 for p99), or `None` if the histogram is empty.
     pub fn quantile_seconds(&self, quantile: f64) -> Option<f64> {
-        let wanted = self.count() as f64 * quantile.min(1.0);
-        let mut seen = 0u64;
-        let found = self.buckets.iter().find(|(_, count)| {
-            seen = seen.saturating_add(*count);
-            seen as f64 >= wanted
+        let rank = self.count() as f64 * quantile.min(1.0);
+        let mut cumulative = 0u64;
+        let bucket = self.buckets.iter().find(|(_, count)| {
+            cumulative = cumulative.saturating_add(*count);
+            cumulative as f64 >= rank
         });
-        found.map(|(micros, _)| *micros as f64 / 1e6)
+        bucket.map(|(micros, _)| *micros as f64 / 1e6)
     }
 
+    /// Adds the durations of `other` to this histogram.
     pub fn merge(&mut self, other: &Self) {
-        // Both lists ascend, so one pass finds the place of each bucket.
-        let mut at = 0;
+        // Both lists are sorted, so one pass finds the position of each bucket.
+        let mut index = 0;
         for &(micros, count) in &other.buckets {
-            while at < self.buckets.len() && self.buckets[at].0 < micros {
-                at += 1;
+            while index < self.buckets.len() && self.buckets[index].0 < micros {
+                index += 1;
             }
-            match self.buckets.get_mut(at) {
+            match self.buckets.get_mut(index) {
                 Some(bucket) if bucket.0 == micros => bucket.1 = bucket.1.saturating_add(count),
-                _ => self.buckets.insert(at, (micros, count)),
+                _ => self.buckets.insert(index, (micros, count)),
             }
         }
         self.sum_seconds += other.sum_seconds;
@@ -123,21 +129,21 @@ mod tests {
             let recorder = if micros % 2 == 0 { &mut even } else { &mut odd };
             recorder.record(Duration::from_micros(micros), 3);
         }
-        let mut all = even.finish();
-        all.merge(&odd.finish());
-        assert_eq!(all.count(), 300_000);
+        let mut merged = even.finish();
+        merged.merge(&odd.finish());
+        assert_eq!(merged.count(), 300_000);
         for quantile in [0.01, 0.5, 0.99, 1.0] {
-            let found = all.quantile_seconds(quantile).unwrap();
-            assert!((found / (0.1 * quantile) - 1.0).abs() < 0.035, "{found}");
+            let seconds = merged.quantile_seconds(quantile).unwrap();
+            assert!((seconds / (0.1 * quantile) - 1.0).abs() < 0.035, "{seconds}");
         }
-        assert!((all.mean_seconds().unwrap() - 0.05).abs() < 1e-5);
-        assert!(all.buckets.len() < 250);
+        assert!((merged.mean_seconds().unwrap() - 0.05).abs() < 1e-5);
+        assert!(merged.buckets.len() < 250);
     }
 
     #[test]
     fn nothing_has_no_quantile_and_no_duration_is_too_long() {
-        let none = Recorder::default().finish();
-        assert_eq!((none.quantile_seconds(0.5), none.count()), (None, 0));
+        let empty = Recorder::default().finish();
+        assert_eq!((empty.quantile_seconds(0.5), empty.count()), (None, 0));
         let long = Latencies::of(Duration::MAX, 2);
         assert_eq!((long.count(), long.count_within(60.0)), (2, 0));
         assert_eq!(Latencies::of(Duration::ZERO, 1).count_within(0.0), 1);

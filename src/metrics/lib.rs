@@ -1,12 +1,15 @@
-//! How a cluster is doing, and why: all that `/metrics`, the status page, `corelog top` and hints say.
+//! The data behind `/metrics`, the status page, `corelog top` and hints.
 //!
-//! The housekeeping thread makes [`Figures`] of each second. The [`Monitor`] of a node sums up ten of them,
-//! knows what is usual there, derives [`Hint`]s, and gives a [`Report`]. [`prometheus`] shows the figures and the report of
-//! one node, and a [`Status`] merges the reports of all nodes. The crate does no I/O, and reads no clock.
+//! The housekeeping thread collects [`Figures`] once per second. A node's [`Monitor`] aggregates
+//! the last ten intervals, compares them with the node's history, derives [`Hint`]s, and builds a
+//! [`Report`]. [`prometheus`] exposes the metrics and hints of one node, and a [`Status`] merges
+//! the reports of all nodes.
+//!
+//! The crate does no I/O, and reads no clock.
 
 mod arrivals;
 mod background;
-mod figures;
+mod figures/*>interval*/;
 mod lag;
 mod latencies;
 mod mirror;
@@ -15,10 +18,10 @@ pub mod prometheus;
 mod ranking;
 mod recent;
 mod status;
-pub mod tallies;
-mod troubles;
+pub mod tallies/*>process_wide*/;
+mod troubles/*>problems*/;
 mod window;
-pub mod words;
+pub mod words/*>humanize*/;
 
 pub use arrivals::Arrivals;
 pub use background::BackgroundFigures;

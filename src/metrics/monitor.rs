@@ -1,4 +1,5 @@
-//! The one way from a node's figures to its hints, so that the log, `/metrics` and the status page agree.
+//! The single path from a node's metrics to its hints, so that the log, `/metrics` and the status
+//! page agree.
 
 use std::sync::Arc;
 
@@ -7,7 +8,8 @@ use crate::status::{History, Report};
 use crate::troubles::HintChange;
 use crate::window::Window;
 
-pub struct Monitor {
+/// Turns the metrics of each interval into a node's report and hints.
+pub struct Monitor/*>NodeMonitor*/ {
     window: Window,
     history: History,
 }
@@ -19,22 +21,25 @@ impl Monitor {
         Self { window, history }
     }
 
-    /// Gives the figures back with their hints and the disk's forecast. `second` counts from the node's start.
+    /// Processes the metrics of one interval. `second` counts from the node's start.
+    ///
+    /// Returns the metrics with the hints and the disk forecast filled in, the node's report, and
+    /// the hints that have begun or ended.
     pub fn observe(
         &mut self,
         second: u64,
-        figures: Figures,
+        metrics: Figures,
     ) -> (Arc<Figures>, Report, Vec<HintChange>) {
-        self.history.set_node_count(figures.cluster.nodes as usize);
-        self.history.observe_background(second, &figures.background);
+        self.history.set_node_count(metrics.cluster.nodes as usize);
+        self.history.observe_background(second, &metrics.background);
         let changes = self
             .history
-            .observe(second, figures.at_ms, self.window.add(figures));
+            .observe(second, metrics.at_ms, self.window.add(metrics));
         let report = self.history.report();
         let latest = self.window.latest_mut();
-        let judged = Arc::make_mut(latest);
-        (judged.hints, judged.disk) =
-            (self.history.hints().cloned().collect(), report.figures.disk);
+        let annotated = Arc::make_mut(latest);
+        annotated.hints = self.history.hints().cloned().collect();
+        annotated.disk = report.figures.disk;
         (Arc::clone(latest), report, changes)
     }
 }
@@ -44,8 +49,9 @@ mod tests {
     use super::*;
     use crate::BackgroundFigures;
 
-    /// The hints that begin within ten minutes, with so many MB of backlog in each second.
-    fn hints(backlog_mb: fn(u64) -> u64) -> Vec<String> {
+    /// Returns the messages of the hints that begin or end within ten minutes. `backlog_mb` gives
+    /// the backlog at each second.
+    fn hints/*>hint_messages*/(backlog_mb: fn(u64) -> u64) -> Vec<String> {
         let mut monitor = Monitor::new(3);
         let changes = (0..600).flat_map(|second| {
             let background = vec![BackgroundFigures {
@@ -53,11 +59,11 @@ mod tests {
                 backlog_bytes: backlog_mb(second) * 1_000_000,
                 ..BackgroundFigures::default()
             }];
-            let figures = Figures {
+            let metrics = Figures {
                 background,
                 ..Figures::default()
             };
-            monitor.observe(second, figures).2
+            monitor.observe(second, metrics).2
         });
         let message = |(HintChange::Began(hint) | HintChange::Ended(hint))| hint.message;
         changes.map(message).collect()
@@ -66,12 +72,12 @@ mod tests {
     #[test]
     fn a_backlog_that_grows_for_minutes_is_named() {
         let expected =
-            "node 3: compaction falls behind, its backlog has grown for 5 minutes to 300 MB";
+            "node 3: background work (compaction) is falling behind; its backlog has grown for 5 minutes to 300 MB";
         assert_eq!(hints(|second| second + second % 20 * 50), [expected]);
     }
 
     #[test]
-    fn bursts_and_a_level_backlog_are_no_trouble() {
+    fn bursts_and_a_level_backlog_are_no_trouble/*>bursts_and_a_constant_backlog_give_no_hint*/() {
         assert_eq!(hints(|second| second % 200 * 50), [""; 0]);
         assert_eq!(hints(|second| 5_000 + second / 60), [""; 0]);
     }

@@ -1,35 +1,42 @@
-//! Chooses which topics, groups or clients are named, so that the choice changes seldom.
+//! Chooses which topics, groups or clients get a row of their own, and keeps that choice stable.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// A row's activity counts for about so many seconds.
-const MEMORY_SECONDS: f64 = 60.0;
-/// A row takes the place of a named one only if it is so many times as large. Each change starts a series in Prometheus.
-const LEAD: f64 = 1.25;
-/// The activity of so many times the named rows is remembered.
-const REMEMBERED: usize = 4;
+/// The time constant with which a row's past activity decays.
+const MEMORY_SECONDS/*>ACTIVITY_DECAY_SECONDS*/: f64 = 60.0;
+/// The factor by which a row must exceed a named row to displace it. Each displacement starts a new
+/// Prometheus series, so it should be rare.
+const LEAD/*>NAMED_ROW_WEIGHT*/: f64 = 1.25;
+/// The number of rows whose activity is tracked, as a multiple of the number of named rows.
+const REMEMBERED/*>TRACKED_ROWS_FACTOR*/: usize = 4;
 
+/// Selects the top rows by size and recent activity, and favours the rows that it selected last
+/// time.
 pub struct Ranking<K> {
+    /// The number of rows to select.
     named_max: usize,
-    /// The activity so far, and whether it was named.
-    known: HashMap<K, (f64, bool)>,
+    /// Each tracked row's decayed activity, and whether the row was selected last time.
+    known/*>tracked*/: HashMap<K, (f64, bool)>,
 }
 
-/// A candidate. Its rank is its size and its recent activity together.
-pub struct Ranked<K, T> {
+/// A row that competes in a [`Ranking`]. Its score is its size plus its recent activity.
+pub struct Ranked/*>RankingCandidate*/<K, T> {
+    /// The identity of the row across intervals.
     pub key: K,
     pub size: f64,
-    /// In this interval.
+    /// The activity in this interval, in the same unit as `size`.
     pub activity: f64,
     pub row: T,
 }
 
 impl<K: Clone + Ord + Hash, T> Ranked<K, T> {
-    fn beats(&self, other: &Self, lead: (f64, f64)) -> std::cmp::Ordering {
-        let by_size = (other.size * lead.1).total_cmp(&(self.size * lead.0));
-        let by_lead = by_size.then(lead.1.total_cmp(&lead.0));
-        by_lead.then_with(|| self.key.cmp(&other.key))
+    /// Orders two candidates by weighted size, largest first. Ties go to the higher weight, and
+    /// then to the lower key.
+    fn compare_weighted(&self, weight: f64, other: &Self, other_weight: f64) -> std::cmp::Ordering {
+        let by_size = (other.size * other_weight).total_cmp(&(self.size * weight));
+        let by_weight = by_size.then(other_weight.total_cmp(&weight));
+        by_weight.then_with(|| self.key.cmp(&other.key))
     }
 }
 
@@ -41,29 +48,31 @@ impl<K: Clone + Ord + Hash> Ranking<K> {
         }
     }
 
-    /// Gives the rows to name, the largest first, and the rest. `seconds` have passed since the last call.
+    /// Splits `rows` into the top rows, largest first, and the rest. `elapsed_seconds` is the time
+    /// since the previous call.
     pub fn split<T>(
         &mut self,
-        seconds: f64,
+        elapsed_seconds: f64,
         rows: impl Iterator<Item = Ranked<K, T>>,
     ) -> (Vec<T>, Vec<T>) {
-        let decay = (-seconds / MEMORY_SECONDS).exp();
+        let decay = (-elapsed_seconds / MEMORY_SECONDS).exp();
         let rows = rows.map(|mut row| {
-            let (before, was_named) = self.known.get(&row.key).copied().unwrap_or_default();
-            row.activity += before * decay;
+            let (past_activity, was_named) = self.known.get(&row.key).copied().unwrap_or_default();
+            row.activity += past_activity * decay;
             row.size += row.activity;
             (row, if was_named { LEAD } else { 1.0 })
         });
         let mut rows: Vec<_> = rows.collect();
-        rows.sort_unstable_by(|one, other| one.0.beats(&other.0, (one.1, other.1)));
-        let remembered = rows.iter().take(REMEMBERED * self.named_max).enumerate();
-        let remembered = remembered
-            .map(|(place, (row, _))| (row.key.clone(), (row.activity, place < self.named_max)));
-        self.known = remembered.collect();
+        rows.sort_unstable_by(|(a, a_weight), (b, b_weight)| a.compare_weighted(*a_weight, b, *b_weight));
+        let tracked = rows.iter().take(REMEMBERED * self.named_max).enumerate();
+        let tracked = tracked
+            .map(|(rank, (row, _))| (row.key.clone(), (row.activity, rank < self.named_max)));
+        self.known = tracked.collect();
         let rest = rows.split_off(self.named_max.min(rows.len()));
-        rows.sort_by(|one, other| one.0.beats(&other.0, (1.0, 1.0)));
-        let plain = |rows: Vec<(Ranked<K, T>, f64)>| rows.into_iter().map(|(r, _)| r.row).collect();
-        (plain(rows), plain(rest))
+        // The weights only decide which rows are selected, not their order.
+        rows.sort_by(|(a, _), (b, _)| a.compare_weighted(1.0, b, 1.0));
+        let into_rows = |rows: Vec<(Ranked<K, T>, f64)>| rows.into_iter().map(|(r, _)| r.row).collect();
+        (into_rows(rows), into_rows(rest))
     }
 }
 
@@ -71,7 +80,8 @@ impl<K: Clone + Ord + Hash> Ranking<K> {
 mod tests {
     use super::*;
 
-    /// Each row has a size and an activity; its key is its place.
+    /// Asserts which rows are selected. Each row is a size and an activity, and its key is its
+    /// index.
     #[track_caller]
     fn check(ranking: &mut Ranking<usize>, rows: &[(u32, u32)], expected: &[usize]) {
         let ranked = rows.iter().enumerate().map(|(key, row)| Ranked {
@@ -92,7 +102,7 @@ mod tests {
         check(ranking, &[(110, 0), (100, 0), (90, 0)], &[1, 2]);
         check(ranking, &[(130, 0), (100, 0), (90, 0)], &[0, 1]);
         check(ranking, &[(130, 0), (100, 0), (0, 500)], &[2, 0]);
-        // A pause of a second is not the end of a busy one.
+        // A busy row stays selected through an idle second.
         check(ranking, &[(130, 0), (100, 0), (0, 0)], &[2, 0]);
         check(ranking, &[(0, 0); 10_000], &[2, 0]);
         assert_eq!(ranking.known.len(), 2 * REMEMBERED);

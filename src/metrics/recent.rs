@@ -1,113 +1,125 @@
-//! What one node has measured in the last few seconds.
+//! The metrics of one node, aggregated over the last few seconds.
 
 use serde::{Deserialize, Serialize};
 
 use crate::mirror::Mirror;
 
-/// The fields that say "derived" are filled in by [`crate::Monitor`].
+/// A node's rates and latencies over about the last ten seconds, with its current disk usage and
+/// lags. The fields marked as derived are filled in by [`crate::Monitor`].
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RecentFigures {
+pub struct RecentFigures/*>RecentMetrics*/ {
     pub cores: Vec<Core>,
-    /// From producers, not from other nodes.
+    /// The rate of bytes from producers. Replication is not included.
     pub in_bytes_per_second: u64,
     pub in_records_per_second: u64,
-    /// To consumers.
+    /// The rate of bytes to consumers.
     pub out_bytes_per_second: u64,
+    /// The total latency of produce requests.
     pub produce: Timing,
     pub phases: Phases,
-    /// The slowest first, and one per second at most.
+    /// The slowest produce requests, slowest first, and at most one from each second.
     pub slowest_produces: Vec<SlowProduce>,
+    /// The latency of journal flushes.
     pub flush: Timing,
     pub flush_mean_us: u64,
-    /// Derived: the median flush while the disk was well, in microseconds.
+    /// The median flush latency while the disk was not slow (derived).
     pub usual_flush_us: Option<u64>,
     pub disk: Disk,
     pub topics: Vec<TopicLoad>,
-    /// Those that this node coordinates.
+    /// The consumer groups that this node coordinates.
     pub groups: Vec<Group>,
     pub clients: Vec<Client>,
     pub mirrors: Vec<Mirror>,
 }
 
+/// The recent utilization of one core, and its main cause.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Core {
+pub struct Core/*>CoreUtilization*/ {
     pub busy_percent: u8,
-    /// None if no topic had traffic.
+    /// The topic that caused the most work, or `None` if no topic had traffic.
     pub busiest: Option<Busiest>,
 }
 
-/// The topic that costs a core most.
+/// The topic that causes the most work on a core.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Busiest {
+pub struct Busiest/*>BusiestTopic*/ {
     pub topic: String,
-    /// Only if this partition has more than two thirds of the topic's share. The percentage is then the partition's.
+    /// The partition that causes more than two thirds of the topic's work on the core, if there is
+    /// one.
     pub partition: Option<i32>,
-    /// Of the core's work for partitions.
+    /// The topic's share of the core's work for partitions. If `partition` is set, the share of
+    /// that partition alone.
     pub percent: u8,
-    /// Only if `partition` is led here, and several other partitions of the topic have replicas here to compare it with.
+    /// The share of `partition` in the topic's writes. Set only if this node leads the partition,
+    /// and has replicas of several other partitions of the topic to compare it with.
     pub skew: Option<Skew>,
 }
 
-/// What is written to one partition.
+/// The write rate of one partition, compared with its topic.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Skew {
+pub struct Skew/*>PartitionSkew*/ {
     pub in_bytes_per_second: u64,
-    /// Of what is written to all replicas of its topic on this node.
+    /// The partition's share of the bytes written to all replicas of its topic on this node.
     pub percent: u8,
 }
 
-/// The phases of one produce request, up to its commit.
+/// The time that one slow produce request spent in each phase, up to its commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SlowProduce {
     pub node: i32,
-    /// The end of its interval.
+    /// The end of the interval in which the request was committed, in milliseconds since 1970.
     pub at_ms: i64,
     pub total_us: u64,
     pub queue_us: u64,
+    /// The time until the core that owns the partition had appended the batch.
     pub hop_us: u64,
     pub flush_us: u64,
     pub replication_us: u64,
 }
 
-/// How long something took.
+/// The median and the 99th percentile of an operation's latency.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Timing {
-    /// How often it was measured. The times mean nothing if this is 0.
+pub struct Timing/*>LatencyPercentiles*/ {
+    /// The number of measurements. The percentiles are meaningless if it is 0.
     pub count: u64,
     pub p50_us: u64,
     pub p99_us: u64,
 }
 
-/// Where a produce request spends its time: the 99th percentile of each phase.
+/// The 99th percentile of the time that produce requests spend in each [`crate::Phase`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Phases {
+pub struct Phases/*>ProducePhaseLatencies*/ {
     pub queue_us: u64,
+    /// The time until the core that owns the partition has appended the batch.
     pub hop_us: u64,
     pub flush_us: u64,
     pub replication_us: u64,
     pub send_us: u64,
 }
 
+/// The size and free space of the file system that holds a node's data directory.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Disk {
-    /// 0 if it is not known yet.
+pub struct Disk/*>DiskSpaceMetrics*/ {
+    /// The size of the file system, or 0 if it is not known yet.
     pub total_bytes: u64,
     pub free_bytes: u64,
-    /// The node takes no records once less than this is free.
+    /// The free space below which the node refuses records.
     pub reserve_bytes: u64,
-    /// Derived. None if it doesn't fill.
+    /// The estimated time until only the reserve is free, or `None` if the disk is not filling up
+    /// (derived).
     pub full_in_seconds: Option<u64>,
 }
 
-/// A topic on one node. Most of many topics are idle, and a report leaves their rates out.
+/// The recent traffic and the size of a topic on one node. Rates of 0 are not serialized, because
+/// most of a large number of topics are idle.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicLoad {
@@ -118,47 +130,54 @@ pub struct TopicLoad {
     pub in_records_per_second: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub out_bytes_per_second: u64,
-    /// Of all its replicas on this node.
+    /// The total size of the topic's replicas on this node.
     pub size_bytes: u64,
 }
 
+/// The lag and commit activity of a consumer group or share group.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Group {
+pub struct Group/*>ConsumerGroupMetrics*/ {
     pub id: String,
-    /// None for a share group.
+    /// The number of members, or `None` for a share group.
     pub members: Option<u32>,
     pub lag_records: u64,
-    /// The age of the oldest record that it has not committed. At most as long as this node has watched the partition.
+    /// The age of the oldest record that the group has not committed. It is at most the time for
+    /// which this node has tracked the partition.
     pub lag_seconds: u64,
-    /// The present end of a partition is unknown, so the lag may be larger.
+    /// Whether the current end of some partition is unknown, so that the real lag may be larger.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lag_partial: bool,
-    /// The longest time for which records have waited in a partition without any commit there. 0 for a share group.
+    /// The longest time for which records have waited in a partition without any commit for that
+    /// partition. 0 for a share group.
     pub uncommitted_seconds: u64,
-    /// In milliseconds since 1970. None before the first commit, and for a share group.
+    /// The time of the last offset commit, in milliseconds since 1970. `None` before the first
+    /// commit, and for a share group.
     pub last_commit_ms: Option<i64>,
-    /// The topic in which it lags most.
+    /// The topic in which the group lags most.
     pub topic: Option<String>,
-    /// Derived: how fast the lag grows. None during the first seconds.
+    /// The rate at which the lag grows, negative if it shrinks (derived). `None` during the first
+    /// seconds.
     pub trend_records_per_minute: Option<i64>,
 }
 
-/// All connections with one client id and one principal.
+/// The recent request and byte rates of a client: all connections with the same client id and
+/// principal.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Client {
+pub struct Client/*>ClientRates*/ {
     pub id: String,
     pub principal: String,
-    /// Of one of its connections.
+    /// The IP address of one of the client's connections.
     pub address: String,
     pub connections: u64,
-    /// The time that cores work for it, in thousandths of one core.
+    /// The CPU time that the client's requests use, in thousandths of one core.
     pub busy_per_mille: u64,
     pub requests_per_second: u64,
     pub produces_per_second: u64,
-    /// Of its produce requests.
+    /// The rate of bytes in the client's produce requests.
     pub in_bytes_per_second: u64,
+    /// The rate of bytes in all responses to the client.
     pub out_bytes_per_second: u64,
 }
 
@@ -166,23 +185,25 @@ fn is_zero(rate: &u64) -> bool {
     *rate == 0
 }
 
-/// So many slow requests are listed.
-const SLOWEST_MAX: usize = 3;
+/// The number of slow produce requests that a report or status lists.
+const SLOWEST_MAX/*>SLOWEST_PRODUCES_MAX*/: usize = 3;
 
-pub(crate) fn slowest(all: impl Iterator<Item = SlowProduce>) -> Vec<SlowProduce> {
-    let mut all = Vec::from_iter(all);
-    all.sort_by_key(|one| std::cmp::Reverse(one.total_us));
-    all.truncate(SLOWEST_MAX);
-    all
+/// Returns up to [`SLOWEST_MAX`] of the requests, slowest first.
+pub(crate) fn slowest/*>select_slowest*/(requests: impl Iterator<Item = SlowProduce>) -> Vec<SlowProduce> {
+    let mut requests = Vec::from_iter(requests);
+    requests.sort_by_key(|request| std::cmp::Reverse(request.total_us));
+    requests.truncate(SLOWEST_MAX);
+    requests
 }
 
 impl Disk {
-    /// What records may still take.
+    /// Returns the free space above the reserve, which records may still use.
     pub fn usable_bytes(&self) -> u64 {
         self.free_bytes.saturating_sub(self.reserve_bytes)
     }
 
-    /// Of the space outside the reserve, rounded down. So records are refused at 100.
+    /// Returns the used percentage of the space outside the reserve, rounded down. Records are
+    /// refused at 100.
     pub fn used_percent(&self) -> u64 {
         let used = self.total_bytes.saturating_sub(self.free_bytes);
         used.saturating_mul(100) / (used + self.usable_bytes()).max(1)
@@ -190,13 +211,13 @@ impl Disk {
 }
 
 impl Client {
-    /// The mean size of a produce request. None if it sends none.
-    pub fn produce_bytes(&self) -> Option<u64> {
+    /// Returns the mean size of the client's produce requests, or `None` if it sends none.
+    pub fn produce_bytes/*>mean_produce_bytes*/(&self) -> Option<u64> {
         self.in_bytes_per_second
             .checked_div(self.produces_per_second)
     }
 
-    /// To sort by.
+    /// Returns a sort key for the load that the client causes: CPU time first, then request rate.
     pub(crate) fn cost(&self) -> (u64, u64) {
         (self.busy_per_mille, self.requests_per_second)
     }

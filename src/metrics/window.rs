@@ -1,4 +1,5 @@
-//! Sums up the last few intervals that a node has measured. One second alone is too restless to read or to judge.
+//! Aggregates a node's last few intervals. A single second is too noisy to display or to base a
+//! hint on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,19 +10,24 @@ use crate::recent::{
     Busiest, Client, Core, Phases, RecentFigures, Skew, Timing, TopicLoad, slowest,
 };
 
-/// Each is about a second long.
+/// The number of intervals in the window. Each is about a second long.
 const INTERVALS_MAX: usize = 10;
-/// A flush that has run for so long counts before it ends, because it may never end.
-const STALL_SECONDS: f64 = 2.0;
-/// With fewer replicas of a topic on a node, one of them may well take most of its writes there.
+/// The age from which a flush in progress counts as the flush latency, because it may never
+/// complete.
+const STALL_SECONDS/*>STALLED_FLUSH_SECONDS*/: f64 = 2.0;
+/// The number of a topic's replicas that a node needs to measure skew. Among fewer replicas, one
+/// may well get most of the writes.
 const COMPARED_REPLICAS_MIN: u32 = 3;
+/// The lower bound of the window's length, which avoids a division by zero.
+const WINDOW_SECONDS_MIN: f64 = 0.001;
 
-/// The oldest interval first.
+/// A sliding window over the metrics of the last intervals, oldest first.
 #[derive(Default)]
-pub(crate) struct Window(VecDeque<Arc<Figures>>);
+pub(crate) struct Window/*>MetricsWindow*/(VecDeque<Arc<Figures>>);
 
 impl Window {
-    /// Takes the next interval. Rates and times are those of the window, and all else is as this interval says.
+    /// Adds the next interval, and returns the aggregated metrics. Rates and latencies cover the
+    /// window; all other values come from `latest`.
     pub(crate) fn add(&mut self, mut latest: Figures) -> RecentFigures {
         let mut groups = std::mem::take(&mut latest.other_groups);
         groups.extend(latest.groups.iter().filter(|g| g.id != REST).cloned());
@@ -30,7 +36,7 @@ impl Window {
             self.0.pop_front();
         }
         self.0.push_back(Arc::clone(latest));
-        let flushes = merged(self.0.iter().map(|figures| &figures.flushes));
+        let flushes = merged(self.0.iter().map(|interval| &interval.flushes));
         let p99_us = |phase| self.produce(phase).p99_us;
         RecentFigures {
             cores: latest.cores.iter().map(|c| self.core(c.core)).collect(),
@@ -63,36 +69,41 @@ impl Window {
         }
     }
 
+    /// Returns the interval that was added last. Panics if the window is empty.
     pub(crate) fn latest_mut(&mut self) -> &mut Arc<Figures> {
         self.0.back_mut().expect("an interval was added")
     }
 
-    fn seconds(&self) -> f64 {
-        self.0.iter().map(|f| f.seconds).sum::<f64>().max(0.001)
+    /// Returns the time that the window covers, which is never 0.
+    fn seconds/*>duration_seconds*/(&self) -> f64 {
+        self.0.iter().map(|f| f.seconds).sum::<f64>().max(WINDOW_SECONDS_MIN)
     }
 
-    fn rate(&self, count: u64) -> u64 {
+    /// Converts a count over the whole window to a rate per second.
+    fn rate/*>per_second*/(&self, count: u64) -> u64 {
         (count as f64 / self.seconds()).round() as u64
     }
 
-    fn produce(&self, phase: Phase) -> Timing {
-        let all = self.0.iter();
+    /// Returns the latency of one phase of produce requests over the window.
+    fn produce/*>produce_latency*/(&self, phase: Phase) -> Timing {
+        let intervals = self.0.iter();
         timing(&merged(
-            all.filter_map(|f| f.request("Produce")?.phase(phase)),
+            intervals.filter_map(|f| f.request("Produce")?.phase(phase)),
         ))
     }
 
-    /// Shares are weighted by how long the core has worked in their intervals.
-    fn core(&self, index: u16) -> Core {
-        let mut worked = 0.0;
+    /// Returns a core's utilization and busiest topic over the window. Each interval's shares are
+    /// weighted by the core's busy time in that interval.
+    fn core/*>core_utilization*/(&self, index: u16) -> Core {
+        let mut busy_seconds = 0.0;
         let mut topics: BTreeMap<&str, f64> = BTreeMap::new();
         let mut partitions: BTreeMap<(&str, i32), f64> = BTreeMap::new();
-        for figures in &self.0 {
-            let Some(core) = figures.cores.iter().find(|core| core.core == index) else {
+        for interval in &self.0 {
+            let Some(core) = interval.cores.iter().find(|core| core.core == index) else {
                 continue;
             };
-            let weight = core.busy * figures.seconds;
-            worked += weight;
+            let weight = core.busy * interval.seconds;
+            busy_seconds += weight;
             for topic in &core.topics {
                 *topics.entry(&topic.topic).or_default() += topic.share * weight;
                 let sum = partitions.entry((&topic.topic, topic.partition));
@@ -100,39 +111,43 @@ impl Window {
             }
         }
         let busiest = topics.into_iter().max_by(|a, b| a.1.total_cmp(&b.1));
-        let busiest = busiest.filter(|(_, all)| *all > 0.0).map(|(topic, all)| {
-            let mut parts = partitions.into_iter();
-            let most = parts.find(|((name, _), part)| *name == topic && *part * 3.0 > all * 2.0);
+        let busiest = busiest.filter(|(_, topic_seconds)| *topic_seconds > 0.0).map(|(topic, topic_seconds)| {
+            let mut candidates = partitions.into_iter();
+            // Name a partition only if it causes more than two thirds of its topic's work.
+            let dominant = candidates.find(|((name, _), seconds)| *name == topic && *seconds * 3.0 > topic_seconds * 2.0);
             Busiest {
                 topic: topic.to_owned(),
-                partition: most.map(|((_, partition), _)| partition),
-                percent: percent(most.map_or(all, |(_, part)| part) / worked),
-                skew: most.and_then(|((_, partition), _)| self.skew(topic, partition)),
+                partition: dominant.map(|((_, partition), _)| partition),
+                percent: percent(dominant.map_or(topic_seconds, |(_, seconds)| seconds) / busy_seconds),
+                skew: dominant.and_then(|((_, partition), _)| self.skew(topic, partition)),
             }
         });
         Core {
-            busy_percent: percent(worked / self.seconds()),
+            busy_percent: percent(busy_seconds / self.seconds()),
             busiest,
         }
     }
 
-    fn skew(&self, topic: &str, partition: i32) -> Option<Skew> {
-        let hot = self.0.iter().flat_map(|figures| &figures.hot_partitions);
+    /// Compares the writes to a partition with those to its topic on this node. Returns `None` if
+    /// no writes to the partition were recorded, or if the node has too few replicas of the topic.
+    fn skew/*>partition_skew*/(&self, topic: &str, partition: i32) -> Option<Skew> {
+        let hot = self.0.iter().flat_map(|interval| &interval.hot_partitions);
         let hot = hot.filter(|hot| hot.topic == topic && hot.partition == partition);
-        let part: u64 = hot.map(|hot| hot.traffic.in_bytes).sum();
-        let rows = self.0.iter().flat_map(|figures| &figures.topics);
+        let partition_bytes: u64 = hot.map(|hot| hot.traffic.in_bytes).sum();
+        let rows = self.0.iter().flat_map(|interval| &interval.topics);
         let rows = rows.filter(|row| row.name == topic);
-        let all: u64 = rows.clone().map(|row| row.written_bytes).sum();
+        let topic_bytes: u64 = rows.clone().map(|row| row.written_bytes).sum();
         let is_comparable = rows.map(|row| row.replicas).min()? >= COMPARED_REPLICAS_MIN;
-        (is_comparable && part > 0).then(|| Skew {
-            in_bytes_per_second: self.rate(part),
-            percent: percent(part as f64 / all.max(part) as f64),
+        (is_comparable && partition_bytes > 0).then(|| Skew {
+            in_bytes_per_second: self.rate(partition_bytes),
+            percent: percent(partition_bytes as f64 / topic_bytes.max(partition_bytes) as f64),
         })
     }
 
-    fn topics(&self, latest: &Figures) -> Vec<TopicLoad> {
+    /// Returns each topic of the `latest` interval, with its rates over the window.
+    fn topics/*>topic_loads*/(&self, latest: &Figures) -> Vec<TopicLoad> {
         let mut sums: BTreeMap<&str, Traffic> = BTreeMap::new();
-        let rows = self.0.iter().flat_map(|figures| each_topic(figures));
+        let rows = self.0.iter().flat_map(|interval| each_topic(interval));
         for topic in rows.filter(|topic| topic.traffic != Traffic::default()) {
             *sums.entry(&topic.name).or_default() += topic.traffic;
         }
@@ -149,14 +164,15 @@ impl Window {
         loads.collect()
     }
 
-    fn clients(&self) -> Vec<Client> {
-        let mut all: BTreeMap<(&str, &str), Vec<_>> = BTreeMap::new();
-        let rows = self.0.iter().flat_map(|figures| &figures.clients);
+    /// Returns the rates of each named client that has sent a request during the window.
+    fn clients/*>client_rates*/(&self) -> Vec<Client> {
+        let mut rows_by_client: BTreeMap<(&str, &str), Vec<_>> = BTreeMap::new();
+        let rows = self.0.iter().flat_map(|interval| &interval.clients);
         for row in rows.filter(|row| row.requests > 0 && row.principal != REST) {
             let name = (row.client_id.as_str(), row.principal.as_str());
-            all.entry(name).or_default().push(row);
+            rows_by_client.entry(name).or_default().push(row);
         }
-        let clients = all.into_iter().map(|((id, principal), rows)| {
+        let clients = rows_by_client.into_iter().map(|((id, principal), rows)| {
             let busy_seconds: f64 = rows.iter().map(|row| row.busy_seconds).sum();
             Client {
                 id: id.to_owned(),
@@ -174,43 +190,49 @@ impl Window {
     }
 }
 
-fn each_topic(figures: &Figures) -> impl Iterator<Item = &TopicFigures> {
-    let named = figures.topics.iter().filter(|topic| topic.name != REST);
-    named.chain(&figures.other_topics)
+/// Returns all topics of an interval, with the row [`REST`] replaced by the topics that it sums up.
+fn each_topic/*>individual_topics*/(interval: &Figures) -> impl Iterator<Item = &TopicFigures> {
+    let named = interval.topics.iter().filter(|topic| topic.name != REST);
+    named.chain(&interval.other_topics)
 }
 
-fn flush(ended: &Latencies, running_seconds: f64) -> Timing {
+/// Returns the percentiles of the completed flushes, or the age of the flush in progress if it has
+/// stalled.
+fn flush/*>flush_latency*/(completed: &Latencies, running_seconds: f64) -> Timing {
     if running_seconds < STALL_SECONDS {
-        return timing(ended);
+        return timing(completed);
     }
-    let us = (running_seconds * 1e6) as u64;
+    let running_us = (running_seconds * 1e6) as u64;
     Timing {
         count: 1,
-        p50_us: us,
-        p99_us: us,
+        p50_us: running_us,
+        p99_us: running_us,
     }
 }
 
-fn merged<'a>(intervals: impl Iterator<Item = &'a Latencies>) -> Latencies {
-    let mut all = Latencies::default();
-    intervals.for_each(|one| all.merge(one));
-    all
+fn merged/*>merge_histograms*/<'a>(intervals: impl Iterator<Item = &'a Latencies>) -> Latencies {
+    let mut total = Latencies::default();
+    intervals.for_each(|histogram| total.merge(histogram));
+    total
 }
 
-fn timing(all: &Latencies) -> Timing {
+/// Reduces a histogram to its count, median and 99th percentile.
+fn timing/*>percentiles*/(histogram: &Latencies) -> Timing {
     Timing {
-        count: all.count(),
-        p50_us: micros(all.quantile_seconds(0.5)),
-        p99_us: micros(all.quantile_seconds(0.99)),
+        count: histogram.count(),
+        p50_us: micros(histogram.quantile_seconds(0.5)),
+        p99_us: micros(histogram.quantile_seconds(0.99)),
     }
 }
 
-fn micros(seconds: Option<f64>) -> u64 {
+/// Converts seconds to rounded microseconds, and `None` to 0.
+fn micros/*>to_micros*/(seconds: Option<f64>) -> u64 {
     (seconds.unwrap_or(0.0) * 1e6).round() as u64
 }
 
-fn percent(part: f64) -> u8 {
-    (part * 100.0).round().min(100.0) as u8
+/// Converts a fraction to a rounded percentage of at most 100.
+fn percent/*>to_percent*/(fraction: f64) -> u8 {
+    (fraction * 100.0).round().min(100.0) as u8
 }
 
 #[cfg(test)]
@@ -221,8 +243,8 @@ mod tests {
 
     use super::*;
 
-    /// One second in which a core works for a partition of topic `t`.
-    fn second(busy: f64, partition: i32, in_bytes: u64) -> Figures {
+    /// Returns an interval of one second in which a core works for a partition of topic `t`.
+    fn second/*>one_second*/(busy: f64, partition: i32, in_bytes: u64) -> Figures {
         let mut topic = TopicFigures {
             name: "t".into(),
             ..TopicFigures::default()
@@ -245,10 +267,11 @@ mod tests {
         }
     }
 
-    fn after(seconds: impl Iterator<Item = Figures>) -> RecentFigures {
+    /// Adds the intervals to a new window, and returns the last result.
+    fn after/*>aggregate*/(intervals: impl Iterator<Item = Figures>) -> RecentFigures {
         let mut window = Window::default();
-        let all: Vec<_> = seconds.map(|f| window.add(f)).collect();
-        all.last().unwrap().clone()
+        let results: Vec<_> = intervals.map(|f| window.add(f)).collect();
+        results.last().unwrap().clone()
     }
 
     #[test]
@@ -275,15 +298,15 @@ mod tests {
     #[test]
     fn a_partition_is_only_compared_with_several_others() {
         let skew = |replicas| {
-            let mut figures = second(0.2, 4, 900);
-            (figures.topics[0].written_bytes, figures.topics[0].replicas) = (1_000, replicas);
-            figures.hot_partitions = vec![PartitionFigures {
+            let mut interval = second(0.2, 4, 900);
+            (interval.topics[0].written_bytes, interval.topics[0].replicas) = (1_000, replicas);
+            interval.hot_partitions = vec![PartitionFigures {
                 topic: "t".into(),
                 partition: 4,
-                traffic: figures.topics[0].traffic,
+                traffic: interval.topics[0].traffic,
                 ..PartitionFigures::default()
             }];
-            let skew = after([figures].into_iter()).cores[0]
+            let skew = after([interval].into_iter()).cores[0]
                 .busiest
                 .as_ref()?
                 .skew?;
@@ -295,10 +318,10 @@ mod tests {
     #[test]
     fn a_flush_that_hangs_counts_before_it_ends() {
         let flush = |running_seconds| {
-            let mut figures = second(0.1, 0, 0);
-            figures.flushes = Latencies::of(Duration::from_micros(10), 500);
-            figures.flush_running_seconds = running_seconds;
-            after([figures].into_iter()).flush.p50_us
+            let mut interval = second(0.1, 0, 0);
+            interval.flushes = Latencies::of(Duration::from_micros(10), 500);
+            interval.flush_running_seconds = running_seconds;
+            after([interval].into_iter()).flush.p50_us
         };
         assert_eq!((flush(0.1), flush(7.0)), (10, 7_000_000));
     }

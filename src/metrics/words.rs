@@ -1,10 +1,10 @@
-//! Numbers as people read them. The status page spells them alike.
+//! Formats numbers and names for people. The status page uses the same formats.
 
-/// So many characters of a name stand in a sentence. A client may choose a name of 32 KiB.
+/// The number of characters of a name that a message shows. A client may choose a name of 32 KiB.
 const NAME_CHARS_MAX: usize = 80;
 
-/// `31,000`.
-pub fn count(number: u64) -> String {
+/// Formats a number with thousands separators: `31,000`.
+pub fn count/*>format_count*/(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (index, digit) in digits.chars().enumerate() {
@@ -16,21 +16,23 @@ pub fn count(number: u64) -> String {
     text
 }
 
-/// `1 partition`, `1,200 partitions`.
-pub fn counted(number: u64, one: &str) -> String {
+/// Formats a number with a noun in the singular or plural: `1 partition`, `1,200 partitions`.
+pub fn counted/*>format_quantity*/(number: u64, noun: &str) -> String {
     match number {
-        1 => format!("1 {one}"),
-        number => format!("{} {one}s", count(number)),
+        1 => format!("1 {noun}"),
+        number => format!("{} {noun}s", count(number)),
     }
 }
 
-/// `200 B`, `6.6 kB`, `84 MB`: in powers of 1,000.
-pub fn bytes(number: u64) -> String {
+/// Formats a size in powers of 1,000: `200 B`, `6.6 kB`, `84 MB`.
+pub fn bytes/*>format_bytes*/(number: u64) -> String {
     let mut value = number as f64;
     let mut unit = "B";
     for larger in ["kB", "MB", "GB", "TB", "PB"] {
+        // From 999.5 on, the value would be rounded to 1000.
         if value >= 999.5 {
-            (value, unit) = (value / 1000.0, larger);
+            value /= 1000.0;
+            unit = larger;
         }
     }
     match unit {
@@ -39,8 +41,9 @@ pub fn bytes(number: u64) -> String {
     }
 }
 
-/// `0.04 ms`, `0.4 ms`, `38 ms`, `1.2 s`.
-pub fn micros(us: u64) -> String {
+/// Formats a latency given in microseconds: `0.04 ms`, `0.4 ms`, `38 ms`, `1.2 s`.
+pub fn micros/*>format_micros*/(us: u64) -> String {
+    // The bounds are where a value is rounded up to 0.1 ms and to 1 s.
     match us {
         0..95 => format!("{:.2} ms", us as f64 / 1e3),
         95..999_500 => format!("{} ms", rounded(us as f64 / 1e3)),
@@ -48,8 +51,8 @@ pub fn micros(us: u64) -> String {
     }
 }
 
-/// `45 s`, `38 min`, `3 hours`, `12 days`.
-pub fn seconds(seconds: u64) -> String {
+/// Formats a duration in the largest unit that fits twice: `45 s`, `38 min`, `3 hours`, `12 days`.
+pub fn seconds/*>format_seconds*/(seconds: u64) -> String {
     let nearest = |unit: u64| seconds.saturating_add(unit / 2) / unit;
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -59,8 +62,8 @@ pub fn seconds(seconds: u64) -> String {
     }
 }
 
-/// `grows by 900/s`, `shrinks by 12/min`, `steady`.
-pub fn trend(records_per_minute: i64) -> String {
+/// Formats the rate at which a lag changes: `grows by 900/s`, `shrinks by 12/min`, `steady`.
+pub fn trend/*>format_trend*/(records_per_minute: i64) -> String {
     let verb = match records_per_minute {
         0 => return "steady".to_owned(),
         1.. => "grows",
@@ -72,10 +75,12 @@ pub fn trend(records_per_minute: i64) -> String {
     }
 }
 
-/// A client's words for one line of text, with control characters spelt out.
-pub fn printable(words: &str) -> String {
+/// Escapes control characters, so that text from a client is safe to print on one line.
+pub fn printable/*>escape_control_chars*/(untrusted: &str) -> String {
     let mut text = String::new();
-    for c in words.chars() {
+    for c in untrusted.chars() {
+        // The ranges are Unicode's line and paragraph separators, and its controls for
+        // bidirectional text.
         if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
             text.extend(c.escape_default())
         } else {
@@ -85,8 +90,8 @@ pub fn printable(words: &str) -> String {
     text
 }
 
-/// A name that a client chose: printable, and cut short.
-pub fn name(name: &str) -> String {
+/// Escapes and truncates a name that a client chose. An empty name becomes `""`.
+pub fn name/*>format_name*/(name: &str) -> String {
     let text = printable(&String::from_iter(name.chars().take(NAME_CHARS_MAX)));
     match name.chars().nth(NAME_CHARS_MAX) {
         Some(_) => text + "…",
@@ -95,8 +100,8 @@ pub fn name(name: &str) -> String {
     }
 }
 
-/// With one decimal below 10.
-fn rounded(value: f64) -> String {
+/// Formats a value with one decimal if it is below 10, and with none otherwise.
+fn rounded/*>format_rounded*/(value: f64) -> String {
     if value < 9.95 {
         format!("{value:.1}")
     } else {

@@ -1,4 +1,4 @@
-//! `apply` and `undo`.
+//! `corelog tune apply` and `undo`: changes the host's settings, and restores them.
 
 use std::collections::BTreeSet;
 
@@ -10,34 +10,43 @@ use crate::probes::{Broker, survey};
 use crate::table::Selection;
 use crate::value::{Change, Form};
 
-/// What a write to a managed interrupt returns: EIO in older kernels, EPERM in newer ones.
-const MANAGED: [i32; 2] = [5, 1];
+/// The errors of a write to the affinity of a kernel-managed interrupt: EIO in older kernels, EPERM
+/// in newer ones.
+const MANAGED/*>MANAGED_IRQ_ERRNOS*/: [i32; 2] = [5, 1];
 
-/// What became of the files of one setting. Files that fared differently have an outcome each.
+/// The result of applying or undoing one setting. If its files had different results, each result
+/// gets its own outcome.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct Outcome/*>SettingOutcome*/ {
+    /// The setting's id in the table.
     pub id: String,
+    /// The display name, such as `interrupts of eth0`.
     pub name: String,
+    /// The value before the command, for display.
     pub before: String,
+    /// The value after the command, for display.
     pub after: String,
-    pub effect: Effect,
+    pub effect/*>status*/: Effect,
 }
 
+/// The result of an attempt to change a kernel setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Effect {
+pub enum Effect/*>ChangeStatus*/ {
+    /// The kernel has accepted the new value.
     Changed,
-    /// The kernel places this interrupt itself. That is no failure.
+    /// The kernel manages this interrupt's affinity itself. This is not a failure.
     Managed,
     /// Somebody else has changed the value since `apply`, so `undo` leaves it.
     Kept,
     /// The device was removed since `apply`.
     Gone,
+    /// The value could not be changed, for the given reason.
     Failed(String),
 }
 
 impl Effect {
-    /// As programs read it.
-    pub fn word(&self) -> &'static str {
+    /// Returns the machine-readable name, as the JSON output has it.
+    pub fn word/*>as_str*/(&self) -> &'static str {
         match self {
             Self::Changed => "changed",
             Self::Managed => "managed",
@@ -47,40 +56,44 @@ impl Effect {
         }
     }
 
-    /// Why the value was not changed.
+    /// Returns why the value was not changed, or `None` if it was.
     pub fn reason(&self) -> Option<&str> {
         match self {
             Self::Changed => None,
-            Self::Managed => Some("the kernel refuses to move them"),
-            Self::Kept => Some("somebody else has changed it since"),
-            Self::Gone => Some("the host no longer has it"),
-            Self::Failed(why) => Some(why),
+            Self::Managed => Some("the kernel does not allow these interrupts to be moved"),
+            Self::Kept => Some("the value was changed again after 'corelog tune apply'"),
+            Self::Gone => Some("the device or file no longer exists"),
+            Self::Failed(reason) => Some(reason),
         }
     }
 }
 
+/// The result of `corelog tune apply`.
 #[derive(Debug)]
-pub struct Applied {
+pub struct Applied/*>ApplyReport*/ {
     pub outcomes: Vec<Outcome>,
-    /// What still deviates, and only a person can change.
-    pub by_hand: Vec<Finding>,
+    /// The settings that still deviate, and that the operator must change manually.
+    pub by_hand/*>manual_findings*/: Vec<Finding>,
 }
 
+/// The result of `corelog tune undo`.
 #[derive(Debug)]
-pub struct Undone {
+pub struct Undone/*>UndoReport*/ {
     pub outcomes: Vec<Outcome>,
-    /// The last `apply` was in an earlier boot, so nothing is left of it.
+    /// Whether the host has rebooted since the last `apply`, which has already reset all values.
     pub has_rebooted: bool,
 }
 
-/// Changes what deviates. A value that the kernel refuses holds up no other.
+/// Changes the selected settings that deviate from the table. If the kernel refuses a value, the
+/// others are still changed.
 ///
 /// # Errors
-/// `Forbidden`, or `Storage` if the former values can't be saved. No value is changed unless it is saved.
+/// `Forbidden` if this process may not change the host, or `Storage` if the original values can't
+/// be saved. No value is changed before its original is saved.
 pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Applied, Error> {
     host.check_may_change()?;
     let _lock = Former::lock(host)?;
-    let mut former = Former::load(host)?;
+    let mut undo_state = Former::load(host)?;
     let findings = survey(host, broker, selection).findings;
     let mut planned: Vec<(&Finding, &Change)> = Vec::new();
     for finding in &findings {
@@ -92,10 +105,10 @@ pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Appl
     let mut paths = BTreeSet::new();
     planned.retain(|(_, change)| paths.insert(change.path.clone()));
     for (finding, change) in &planned {
-        former.note(finding, change);
+        undo_state.note(finding, change);
         if let Some(preference) = energy_preference(host, change) {
             let name = "CPU energy preference".to_owned();
-            former.note(
+            undo_state.note(
                 &Finding {
                     name,
                     ..Finding::about(finding.setting, "")
@@ -104,16 +117,18 @@ pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Appl
             );
         }
     }
-    former.save(host)?;
-    let mut steps = Vec::new();
+    // Save before the first write, so that `undo` works even if this process is killed.
+    undo_state.save(host)?;
+    let mut file_outcomes = Vec::new();
     for (finding, change) in planned {
-        let (after, effect) = write(host, change);
-        if effect == Effect::Managed {
-            former.managed.insert(change.path.clone());
+        let (after, status) = write(host, change);
+        if status == Effect::Managed {
+            undo_state.managed.insert(change.path.clone());
         } else if after != change.from {
-            // The kernel may have rounded the value. `undo` must know that as ours too.
+            // The kernel may have rounded the value. `undo` must recognize the result as written by
+            // `apply`.
             let to = after.clone();
-            former.note(
+            undo_state.note(
                 finding,
                 &Change {
                     to,
@@ -126,29 +141,32 @@ pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Appl
             name: finding.name.clone(),
             before: change.from.clone(),
             after,
-            effect,
+            effect: status,
         };
-        steps.push((change.form, outcome));
+        file_outcomes.push((change.form, outcome));
     }
-    let is_former = |s: &Saved| s.form.read(host, &s.path).as_ref() == Some(&s.former);
-    former.values.retain(|saved| !is_former(saved));
-    former.save(host)?;
-    let mut by_hand = survey(host, broker, selection).findings;
-    by_hand.retain(|finding| finding.verdict.by_hand().is_some());
-    let outcomes = merged(steps);
-    Ok(Applied { outcomes, by_hand })
+    // A file that has its original value needs no undo.
+    let is_original = |s: &Saved| s.form.read(host, &s.path).as_ref() == Some(&s.former);
+    undo_state.values.retain(|saved| !is_original(saved));
+    undo_state.save(host)?;
+    let mut manual_findings = survey(host, broker, selection).findings;
+    manual_findings.retain(|finding| finding.verdict.by_hand().is_some());
+    let outcomes = merged(file_outcomes);
+    Ok(Applied { outcomes, by_hand: manual_findings })
 }
 
-/// Brings back the values from before the first `apply` of this boot. What fails stays saved for the next `undo`.
+/// Restores the values from before the first `apply` of this boot. A value that can't be restored
+/// stays saved for the next `undo`.
 ///
 /// # Errors
-/// `Forbidden` or `Storage`.
+/// `Forbidden` if this process may not change the host, or `Storage` if the file of original values
+/// can't be read or written.
 pub fn undo(host: &Host, selection: &Selection) -> Result<Undone, Error> {
     host.check_may_change()?;
     let _lock = Former::lock(host)?;
-    let mut former = Former::load(host)?;
-    let mut steps = Vec::new();
-    former.values.retain(|saved| {
+    let mut undo_state = Former::load(host)?;
+    let mut file_outcomes = Vec::new();
+    undo_state.values.retain(|saved| {
         if !selection.has(&saved.id) {
             return true;
         }
@@ -156,21 +174,24 @@ pub fn undo(host: &Host, selection: &Selection) -> Result<Undone, Error> {
             return false;
         };
         let has_failed = matches!(outcome.effect, Effect::Failed(_));
-        steps.push((saved.form, outcome));
+        file_outcomes.push((saved.form, outcome));
         has_failed
     });
-    former.save(host)?;
+    undo_state.save(host)?;
     Ok(Undone {
-        outcomes: merged(steps),
-        has_rebooted: former.has_rebooted,
+        outcomes: merged(file_outcomes),
+        has_rebooted: undo_state.has_rebooted,
     })
 }
 
-/// What the kernel changes together with a governor. amd-pstate doesn't change it back, and refuses another preference
-/// while the governor is `performance`. So this is saved, and restored, after the governor.
-fn energy_preference(host: &Host, governor: &Change) -> Option<Change> {
-    let folder = governor.path.strip_suffix("/scaling_governor")?;
-    let path = format!("{folder}/energy_performance_preference");
+/// Returns the change of a CPU's energy preference that the kernel makes together with a change of
+/// its governor. Returns `None` for any other change.
+///
+/// amd-pstate doesn't revert the preference, and refuses another one while the governor is
+/// `performance`. So the preference is saved and restored after the governor.
+fn energy_preference/*>implied_energy_preference_change*/(host: &Host, governor: &Change) -> Option<Change> {
+    let dir = governor.path.strip_suffix("/scaling_governor")?;
+    let path = format!("{dir}/energy_performance_preference");
     let from = governor.form.read(host, &path)?;
     Some(Change {
         path,
@@ -179,22 +200,23 @@ fn energy_preference(host: &Host, governor: &Change) -> Option<Change> {
     })
 }
 
-/// None if the file has its former value already.
+/// Writes a file's original value back, unless somebody else has changed the file since `apply`.
+/// Returns `None` if it already has its original value.
 fn restore(host: &Host, saved: &Saved) -> Option<Outcome> {
-    let now = saved.form.read(host, &saved.path);
-    let (after, effect) = match &now {
+    let current = saved.form.read(host, &saved.path);
+    let (after, status) = match &current {
         None if host.has(&saved.path) => {
-            let why = format!("{} can't be read", saved.path);
-            (String::new(), Effect::Failed(why))
+            let reason = format!("{} can't be read", saved.path);
+            (String::new(), Effect::Failed(reason))
         }
         None => (String::new(), Effect::Gone),
-        Some(now) if *now == saved.former => return None,
-        Some(now) if !saved.applied.contains(now) => (now.clone(), Effect::Kept),
-        Some(now) => {
+        Some(current) if *current == saved.former => return None,
+        Some(current) if !saved.applied.contains(current) => (current.clone(), Effect::Kept),
+        Some(current) => {
             let change = Change {
                 path: saved.path.clone(),
                 form: saved.form,
-                from: now.clone(),
+                from: current.clone(),
                 to: saved.former.clone(),
             };
             write(host, &change)
@@ -203,47 +225,49 @@ fn restore(host: &Host, saved: &Saved) -> Option<Outcome> {
     Some(Outcome {
         id: saved.id.clone(),
         name: saved.name.clone(),
-        before: now.unwrap_or_default(),
+        before: current.unwrap_or_default(),
         after,
-        effect,
+        effect: status,
     })
 }
 
-/// Gives the value that the file has afterwards. The kernel takes some values without an error and without effect.
-fn write(host: &Host, change: &Change) -> (String, Effect) {
+/// Writes a change, and returns the value that is read back together with the result. The kernel
+/// accepts some values without applying them.
+fn write/*>write_and_verify*/(host: &Host, change: &Change) -> (String, Effect) {
     let written = host.write(&change.path, &change.to);
     let after = change.form.read(host, &change.path).unwrap_or_default();
     let is_interrupt = change.path.starts_with("/proc/irq/");
-    let effect = match written {
+    let status = match written {
         Ok(()) if after == change.to => Effect::Changed,
-        Ok(()) => Effect::Failed(format!("{} didn't keep {}", change.path, change.to)),
+        Ok(()) => Effect::Failed(format!("the kernel accepted the write to {}, but did not set the value {}", change.path, change.to)),
         Err(e) if is_interrupt && e.raw_os_error().is_some_and(|n| MANAGED.contains(&n)) => {
             Effect::Managed
         }
         Err(error) => Effect::Failed(format!("write {}: {error}", change.path)),
     };
-    (after, effect)
+    (after, status)
 }
 
-/// Makes one outcome of the files that have the same name and kind of effect. The first reason stands for all.
-fn merged(mut steps: Vec<(Form, Outcome)>) -> Vec<Outcome> {
+/// Merges the outcomes of files that have the same display name and kind of result. Only the first
+/// reason for a failure is kept.
+fn merged/*>merge_outcomes*/(mut file_outcomes: Vec<(Form, Outcome)>) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
-    while !steps.is_empty() {
-        let (form, first) = steps.remove(0);
+    while !file_outcomes.is_empty() {
+        let (form, first) = file_outcomes.remove(0);
         let is_alike = |(_, other): &mut (Form, Outcome)| {
             other.name == first.name && other.effect.word() == first.effect.word()
         };
-        let alike: Vec<Outcome> = steps.extract_if(.., is_alike).map(|(_, o)| o).collect();
-        let cell = |value: fn(&Outcome) -> &str| {
+        let alike: Vec<Outcome> = file_outcomes.extract_if(.., is_alike).map(|(_, o)| o).collect();
+        let summarize = |value: fn(&Outcome) -> &str| {
             let values = alike.iter().chain([&first]).map(value);
-            let mut known = values.filter(|value| !value.is_empty()).peekable();
-            match known.peek() {
-                Some(_) => form.summary(known),
+            let mut non_empty = values.filter(|value| !value.is_empty()).peekable();
+            match non_empty.peek() {
+                Some(_) => form.summary(non_empty),
                 None => "-".to_owned(),
             }
         };
-        let before = cell(|o| &o.before);
-        let after = cell(|o| &o.after);
+        let before = summarize(|o| &o.before);
+        let after = summarize(|o| &o.after);
         outcomes.push(Outcome {
             before,
             after,

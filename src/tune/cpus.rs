@@ -1,15 +1,18 @@
-//! Sets of CPUs, in the kernel's two spellings: a list (`0-3,8`) and a mask (`00000001,0000010f`).
+//! Sets of CPUs in the kernel's two formats: a list (`0-3,8`) and a mask (`00000001,0000010f`).
 
 use std::collections::BTreeSet;
 
-pub(crate) type Cpus = BTreeSet<usize>;
+/// A set of logical CPUs, by the kernel's numbers.
+pub(crate) type Cpus/*>CpuSet*/ = BTreeSet<usize>;
 
 /// The kernel's highest `NR_CPUS`.
 const CPUS_MAX: usize = 8192;
-const WORD_BITS: usize = 32;
+/// The number of CPUs in each comma-separated word of a mask.
+const WORD_BITS/*>MASK_WORD_BITS*/: usize = 32;
 
-/// None if the text is not a list. An empty text is an empty list.
-pub(crate) fn from_list(text: &str) -> Option<Cpus> {
+/// Parses a CPU list such as `0-3,8`, or returns `None` if it is malformed. An empty text is an
+/// empty set.
+pub(crate) fn from_list/*>parse_list*/(text: &str) -> Option<Cpus> {
     let mut cpus = Cpus::new();
     for part in text.split(',').map(str::trim).filter(|p| !p.is_empty()) {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -19,9 +22,10 @@ pub(crate) fn from_list(text: &str) -> Option<Cpus> {
     Some(cpus)
 }
 
-pub(crate) fn list(cpus: &Cpus) -> String {
+/// Formats CPUs as a list of ranges, such as `0-3,8`.
+pub(crate) fn list/*>format_list*/(cpus: &Cpus) -> String {
     let cpus: Vec<usize> = cpus.iter().copied().collect();
-    let runs = cpus.chunk_by(|before, next| before + 1 == *next);
+    let runs = cpus.chunk_by(|previous, next| previous + 1 == *next);
     let texts = runs.map(|run| match run {
         [first, .., last] => format!("{first}-{last}"),
         _ => run[0].to_string(),
@@ -29,7 +33,8 @@ pub(crate) fn list(cpus: &Cpus) -> String {
     texts.collect::<Vec<_>>().join(",")
 }
 
-pub(crate) fn from_mask(text: &str) -> Option<Cpus> {
+/// Parses a hexadecimal CPU mask such as `00000001,0000010f`, or returns `None` if it is malformed.
+pub(crate) fn from_mask/*>parse_mask*/(text: &str) -> Option<Cpus> {
     let mut cpus = Cpus::new();
     for (index, word) in text.rsplit(',').enumerate() {
         let word = u32::from_str_radix(word, 16).ok()?;
@@ -39,7 +44,8 @@ pub(crate) fn from_mask(text: &str) -> Option<Cpus> {
     Some(cpus)
 }
 
-pub(crate) fn mask(cpus: &Cpus) -> String {
+/// Formats CPUs as a hexadecimal mask, with the most significant word first.
+pub(crate) fn mask/*>format_mask*/(cpus: &Cpus) -> String {
     let mut words = vec![0u32; cpus.last().map_or(0, |last| last / WORD_BITS) + 1];
     for cpu in cpus {
         words[cpu / WORD_BITS] |= 1 << (cpu % WORD_BITS);
@@ -48,8 +54,8 @@ pub(crate) fn mask(cpus: &Cpus) -> String {
     words.collect::<Vec<_>>().join(",")
 }
 
-/// For people: `CPU 3`, `CPUs 0-15`.
-pub(crate) fn named(cpus: &Cpus) -> String {
+/// Formats CPUs for display: `CPU 3`, `CPUs 0-15`, or `off` for an empty set.
+pub(crate) fn named/*>describe*/(cpus: &Cpus) -> String {
     match cpus.len() {
         0 => "off".to_owned(),
         1 => format!("CPU {}", list(cpus)),
@@ -69,8 +75,8 @@ mod tests {
         assert_eq!(from_mask("00,00000001,0000010f"), Some(cpus));
         assert_eq!(mask(&Cpus::new()), "00000000");
         assert_eq!(from_list(""), Some(Cpus::new()));
-        for wrong in ["(null)", "0-99999999999", "1-", "a"] {
-            assert_eq!(from_list(wrong), None, "{wrong}");
+        for malformed in ["(null)", "0-99999999999", "1-", "a"] {
+            assert_eq!(from_list(malformed), None, "{malformed}");
         }
     }
 }

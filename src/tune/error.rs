@@ -1,19 +1,19 @@
-//! The one error of this crate.
+//! The error type of this crate.
 
 use std::fmt;
 
-/// What callers branch on.
+/// The category of an [`Error`], on which callers branch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
-    /// A name or a folder that the user gave is wrong.
+pub enum Kind/*>ErrorKind*/ {
+    /// The user gave an unknown setting id or an invalid directory.
     Usage,
     /// This process may not change the host.
     Forbidden,
-    /// The former values can't be read or saved.
+    /// The original values, which `undo` needs, can't be read or saved.
     Storage,
 }
 
-/// What went wrong, and what to do about it.
+/// A failure of `corelog tune`, with a message that states the cause and the remedy.
 #[derive(Debug)]
 pub struct Error {
     pub kind: Kind,

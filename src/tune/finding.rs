@@ -1,37 +1,40 @@
-//! What a probe has found out about one setting of one thing.
+//! The result of checking one setting of the host or of one device.
 
 use crate::table::Setting;
 use crate::value::Change;
 
-/// One row of `corelog tune`.
+/// The result of checking one setting of the host or of one device: a row in the output of
+/// `corelog tune`.
 #[derive(Debug)]
-pub struct Finding {
+pub struct Finding/*>TuningFinding*/ {
     pub setting: &'static Setting,
-    /// Such as `interrupts of eth0`.
+    /// The display name, such as `interrupts of eth0`.
     pub name: String,
-    /// None if the host doesn't show it.
-    pub now: Option<String>,
-    /// None if nothing is to change.
+    /// The current value, or `None` if the host doesn't expose it.
+    pub now/*>current*/: Option<String>,
+    /// The recommended value, or `None` if nothing needs to change.
     pub(crate) proposed: Option<String>,
     pub verdict: Verdict,
 }
 
+/// The verdict on a setting: whether it has a recommended value, and otherwise how to change it.
 #[derive(PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum Verdict/*>TuningVerdict*/ {
+    /// The setting needs no change.
     Good,
-    /// It deviates, and `apply` changes it.
+    /// The setting deviates, and `apply` corrects it with these writes.
     Change(Vec<Change>),
-    /// It deviates, and a person must do this.
+    /// The setting deviates, and the operator must follow these instructions.
     Manual(String),
-    /// Worth knowing; nothing is to be done.
+    /// The value is shown for information, and needs no action.
     Note,
-    /// This kernel, container or virtual machine doesn't show it.
+    /// This kernel, container or virtual machine doesn't expose the setting.
     Unknown,
 }
 
 impl Verdict {
-    /// As programs read it.
-    pub fn word(&self) -> &'static str {
+    /// Returns the machine-readable name, as the JSON output has it.
+    pub fn word/*>as_str*/(&self) -> &'static str {
         match self {
             Self::Good => "ok",
             Self::Change(_) => "change",
@@ -41,30 +44,33 @@ impl Verdict {
         }
     }
 
+    /// Returns whether the setting should be changed, by `apply` or manually.
     pub fn deviates(&self) -> bool {
         matches!(self, Self::Change(_) | Self::Manual(_))
     }
 
-    /// What a person must do, if anything.
-    pub fn by_hand(&self) -> Option<&str> {
+    /// Returns the instructions for the operator, if the setting must be changed manually.
+    pub fn by_hand/*>manual_instructions*/(&self) -> Option<&str> {
         match self {
-            Self::Manual(how) => Some(how),
+            Self::Manual(instructions) => Some(instructions),
             _ => None,
         }
     }
 }
 
 impl Finding {
-    /// What the setting should be: a good value is its own proposal. None where there is nothing to judge.
-    pub fn proposal(&self) -> Option<&str> {
+    /// Returns the value that the setting should have, which is the current value if that is good.
+    /// Returns `None` for a note or an unknown value.
+    pub fn proposal/*>recommended_value*/(&self) -> Option<&str> {
         match self.verdict {
             Verdict::Good => self.now.as_deref(),
             _ => self.proposed.as_deref(),
         }
     }
 
-    /// Nothing is known yet. `subject` is the disk, card or folder, if the setting's name has a place for one.
-    pub(crate) fn about(setting: &'static Setting, subject: &str) -> Self {
+    /// Creates a finding with the verdict `Unknown`. `subject` is the disk, network card or
+    /// directory that replaces `{}` in the setting's name.
+    pub(crate) fn about/*>new*/(setting: &'static Setting, subject: &str) -> Self {
         let name = setting.name.as_ref().unwrap_or(&setting.id);
         Self {
             setting,
@@ -75,55 +81,61 @@ impl Finding {
         }
     }
 
-    pub(crate) fn good(self, now: impl Into<String>) -> Self {
+    /// Records the current value with the verdict `Good`.
+    pub(crate) fn good(self, current: impl Into<String>) -> Self {
         Self {
-            now: Some(now.into()),
+            now: Some(current.into()),
             verdict: Verdict::Good,
             ..self
         }
     }
 
-    pub(crate) fn note(self, now: impl Into<String>) -> Self {
+    /// Records the current value with the verdict `Note`.
+    pub(crate) fn note(self, current: impl Into<String>) -> Self {
         Self {
             verdict: Verdict::Note,
-            ..self.good(now)
+            ..self.good(current)
         }
     }
 
-    /// Good if there are no changes.
-    pub(crate) fn change(self, now: String, proposed: String, changes: Vec<Change>) -> Self {
+    /// Records the current value, and the writes with which `apply` reaches `proposed`. The verdict
+    /// is `Good` if there are no writes.
+    pub(crate) fn change/*>with_changes*/(self, current: String, proposed: String, changes: Vec<Change>) -> Self {
         if changes.is_empty() {
-            return self.good(now);
+            return self.good(current);
         }
         Self {
             proposed: Some(proposed),
             verdict: Verdict::Change(changes),
-            ..self.good(now)
+            ..self.good(current)
         }
     }
 
-    pub(crate) fn manual(self, now: impl Into<String>, proposed: &str) -> Self {
+    /// Records the current value with the verdict `Manual`, and the table's instructions for
+    /// setting `proposed`.
+    pub(crate) fn manual(self, current: impl Into<String>, proposed: &str) -> Self {
         Self {
             proposed: Some(proposed.to_owned()),
             verdict: Verdict::Manual(self.setting.how.replace("{}", proposed)),
-            ..self.good(now)
+            ..self.good(current)
         }
     }
 
-    /// Shows the proposal in other words than the remedy has for it.
-    pub(crate) fn shown_as(self, proposed: String) -> Self {
+    /// Replaces the displayed proposal, and leaves the instructions as they are.
+    pub(crate) fn shown_as/*>with_proposal_text*/(self, proposed: String) -> Self {
         Self {
             proposed: Some(proposed),
             ..self
         }
     }
 
-    /// Good if the table takes `now`; otherwise a person must set one of its values.
-    pub(crate) fn good_or_manual(self, now: &str) -> Self {
+    /// Records the current value with the verdict `Good` if the table accepts it, and `Manual`
+    /// otherwise.
+    pub(crate) fn good_or_manual(self, current: &str) -> Self {
         let setting = self.setting;
-        match setting.instead_of(now) {
-            None => self.good(now),
-            Some(_) => self.manual(now, &setting.good_values().collect::<Vec<_>>().join(" or ")),
+        match setting.instead_of(current) {
+            None => self.good(current),
+            Some(_) => self.manual(current, &setting.good_values().collect::<Vec<_>>().join(" or ")),
         }
     }
 }

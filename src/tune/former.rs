@@ -1,10 +1,11 @@
-//! The values from before `apply`, in `/var/lib/corelog-tune/former.json`.
+//! Stores the original values from before `apply` in `/var/lib/corelog-tune/former.json`.
 //!
-//! The file is replaced as a whole: written beside, flushed, renamed, and its folder flushed. That happens before the
-//! first change of each `apply`. So a kill leaves a file that names at least every value that was changed.
+//! The file is replaced atomically: a new file is written, flushed and renamed, and then the
+//! directory is flushed. This happens before the first change of each `apply`. So even after a
+//! kill, the file lists every value that was changed.
 //!
-//! The file counts only in the boot that wrote it. A reboot has reset all values, and may have given the same
-//! interrupt number or disk name to another device.
+//! The file is valid only in the boot that wrote it. A reboot resets all values, and may give the
+//! same interrupt number or disk name to another device.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -19,64 +20,72 @@ use crate::finding::Finding;
 use crate::host::Host;
 use crate::value::{Change, Form};
 
-const FOLDER: &str = "/var/lib/corelog-tune";
-const FILE: &str = "/var/lib/corelog-tune/former.json";
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const STATE_DIR: &str = "/var/lib/corelog-tune";
+const STATE_FILE: &str = "/var/lib/corelog-tune/former.json";
+const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 
+/// The persistent record of what `apply` has changed in this boot, from which `undo` restores the
+/// original values.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Former {
+pub(crate) struct Former/*>UndoState*/ {
+    /// The kernel's id of the boot in which the values were saved.
     boot_id: String,
-    /// In the order in which they were first changed.
+    /// The changed files, in the order of their first change.
     pub(crate) values: Vec<Saved>,
-    /// The files of interrupts that the kernel has refused to move. Older kernels tell in no other way.
+    /// The affinity files of interrupts that the kernel has refused to move. Older kernels reveal a
+    /// managed interrupt in no other way.
     pub(crate) managed: BTreeSet<String>,
-    /// The file had values of an earlier boot.
+    /// Whether the file had values from an earlier boot, which were discarded.
     #[serde(skip)]
     pub(crate) has_rebooted: bool,
 }
 
-/// One of the kernel's files.
+/// The original value of one kernel file, and the values that `apply` has written to it.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Saved {
+pub(crate) struct Saved/*>SavedValue*/ {
+    /// The setting's id in the table.
     pub(crate) id: String,
+    /// The display name, such as `interrupts of eth0`.
     pub(crate) name: String,
     pub(crate) path: String,
     pub(crate) form: Form,
-    /// From before the first `apply` of this boot.
+    /// The value from before the first `apply` of this boot.
     pub(crate) former: String,
-    /// Every value that an `apply` may have written. Any other one is somebody else's.
+    /// Every value that an `apply` may have written. Any other value was set by somebody else.
     pub(crate) applied: BTreeSet<String>,
 }
 
 impl Former {
-    /// Waits for any other `apply` or `undo`, and keeps them out until the result is dropped.
+    /// Takes the lock that serializes `apply` and `undo`, and blocks until it is free. Dropping the
+    /// returned file releases it.
     pub(crate) fn lock(host: &Host) -> Result<File, Error> {
-        let folder = host.path(FOLDER);
+        let dir = host.path(STATE_DIR);
         let lock = || -> io::Result<File> {
             DirBuilder::new()
                 .recursive(true)
                 .mode(0o755)
-                .create(&folder)?;
-            flush_folder(folder.parent().unwrap_or(&folder))?;
-            let file = create(&folder.join("lock"), 0o600)?;
+                .create(&dir)?;
+            flush_folder(dir.parent().unwrap_or(&dir))?;
+            let file = create(&dir.join("lock"), 0o600)?;
             file.lock().map(|()| file)
         };
-        lock().map_err(|error| storage(format!("keep the former values in {FOLDER}: {error}")))
+        lock().map_err(|error| storage(format!("keep the former values in {STATE_DIR}: {error}")))
     }
 
-    /// What counts in this boot.
+    /// Reads the saved state. Returns an empty state if the file is missing or from an earlier
+    /// boot.
     pub(crate) fn load(host: &Host) -> Result<Self, Error> {
-        let boot_id = host.line(BOOT_ID).filter(|id| !id.is_empty());
-        let boot_id = boot_id.ok_or_else(|| storage(format!("{BOOT_ID} can't be read")))?;
-        let saved: Self = match fs::read(host.path(FILE)) {
+        let boot_id = host.line(BOOT_ID_FILE).filter(|id| !id.is_empty());
+        let boot_id = boot_id.ok_or_else(|| storage(format!("{BOOT_ID_FILE} can't be read")))?;
+        let saved: Self = match fs::read(host.path(STATE_FILE)) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
                 storage(format!(
-                    "{FILE} is corrupt ({error}), so the former values are not known. Delete it to go on; a \
-                     reboot brings them back"
+                    "{STATE_FILE} is corrupt ({error}), so the former values are not known. Delete it to continue; a \
+                     reboot restores them"
                 ))
             })?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Self::default(),
-            Err(error) => return Err(storage(format!("read {FILE}: {error}"))),
+            Err(error) => return Err(storage(format!("read {STATE_FILE}: {error}"))),
         };
         if saved.boot_id == boot_id {
             return Ok(saved);
@@ -88,9 +97,10 @@ impl Former {
         })
     }
 
-    /// Notes a change that is about to be made. A file that was changed before keeps its first former value.
-    pub(crate) fn note(&mut self, finding: &Finding, change: &Change) {
-        match self.values.iter_mut().find(|one| one.path == change.path) {
+    /// Records in memory a change that is about to be made. A file that was changed before keeps
+    /// its first original value.
+    pub(crate) fn note/*>record_change*/(&mut self, finding: &Finding, change: &Change) {
+        match self.values.iter_mut().find(|value| value.path == change.path) {
             Some(saved) => {
                 saved.applied.insert(change.to.clone());
             }
@@ -105,31 +115,32 @@ impl Former {
         }
     }
 
-    /// On the disk when it returns. The caller holds the lock.
+    /// Replaces the state file atomically and durably. The caller must hold the lock.
     pub(crate) fn save(&self, host: &Host) -> Result<(), Error> {
-        let file = host.path(FILE);
-        let new = host.path(format!("{FILE}.new"));
+        let path = host.path(STATE_FILE);
+        let temp_path = host.path(format!("{STATE_FILE}.new"));
         let save = || -> io::Result<()> {
-            let mut out = create(&new, 0o644)?;
+            let mut out = create(&temp_path, 0o644)?;
             out.write_all(&serde_json::to_vec_pretty(self)?)?;
             out.sync_all()?;
-            fs::rename(&new, &file)?;
-            flush_folder(&host.path(FOLDER))
+            fs::rename(&temp_path, &path)?;
+            flush_folder(&host.path(STATE_DIR))
         };
-        save().map_err(|error| storage(format!("save the former values in {FILE}: {error}")))
+        save().map_err(|error| storage(format!("save the former values in {STATE_FILE}: {error}")))
     }
 }
 
-fn create(path: &Path, mode: u32) -> io::Result<File> {
+/// Opens a file for writing and truncates it. A new file gets the permissions `mode`.
+fn create/*>create_file*/(path: &Path, mode: u32) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(mode);
     options.open(path)
 }
 
-fn flush_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn flush_folder/*>sync_dir*/(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
 }
 
-fn storage(message: String) -> Error {
+fn storage/*>storage_error*/(message: String) -> Error {
     Error::new(Kind::Storage, message)
 }

@@ -1,76 +1,84 @@
-//! Which CPUs serve partitions, and which are left to interrupts and the kernel.
+//! Divides the CPUs between the broker on one side, and interrupts and the kernel on the other.
 
 use std::collections::BTreeSet;
 
 use crate::cpus::Cpus;
 use crate::host::{Core, Topology};
 
-/// With fewer physical cores, leaving one to interrupts costs more than it gives.
-const CORES_MIN: usize = 4;
-/// One of so many physical cores of a NUMA node is left to interrupts.
+/// The number of physical cores from which one is reserved for interrupts. With fewer, that costs
+/// more than it gains.
+const CORES_MIN/*>CORES_FOR_SPARE_MIN*/: usize = 4;
+/// The number of a NUMA node's physical cores per core that is reserved for interrupts.
 const CORES_PER_SPARE: usize = 8;
-/// What `--cores` takes.
+/// The largest number of cores that `--cores` accepts.
 const BROKER_CORES_MAX: usize = 256;
 
-/// The broker's setting `cores`.
+/// The value of the broker's setting `cores`: the CPUs that it runs on.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Cores {
+pub enum Cores/*>CoresSetting*/ {
+    /// Every usable CPU.
     All,
-    /// The first so many CPUs.
+    /// This number of CPUs, starting with the lowest.
     Count(usize),
+    /// Exactly these CPUs.
     Cpus(Vec<usize>),
 }
 
+/// The division of the host's CPUs between the broker and interrupts.
 #[derive(Debug)]
-pub(crate) struct Layout {
-    /// What the broker takes with its present settings.
+pub(crate) struct Layout/*>CpuLayout*/ {
+    /// The CPUs that the broker uses with its current settings.
     pub(crate) configured: Cpus,
-    /// Something better, if `configured` has a fault.
+    /// A better choice of CPUs, if `configured` has a drawback.
     pub(crate) proposed: Option<Cpus>,
-    /// What interrupts are kept away from: the operator's choice if it leaves any CPU, and otherwise the proposal.
+    /// The CPUs to keep interrupts away from: the operator's choice if it leaves any CPU free, and
+    /// otherwise the proposal.
     pub(crate) broker: Cpus,
-    /// Where interrupts may go. Empty on a small machine.
+    /// The CPUs that may handle interrupts. Empty on a small machine whose CPUs all serve the
+    /// broker.
     pub(crate) spare: Cpus,
 }
 
 impl Layout {
+    /// Evaluates the operator's choice of CPUs, and finds the CPUs that remain for interrupts.
     /// `device_nodes` has the NUMA nodes of the disks and network cards, as far as they are known.
-    pub(crate) fn of(topology: &Topology, choice: &Cores, device_nodes: &BTreeSet<usize>) -> Self {
+    pub(crate) fn of/*>new*/(topology: &Topology, choice: &Cores, device_nodes: &BTreeSet<usize>) -> Self {
         let usable = topology.cpus(|_| true);
         let configured: Cpus = match choice {
             Cores::All => usable.clone(),
             Cores::Count(count) => usable.iter().copied().take(*count).collect(),
             Cores::Cpus(cpus) => cpus.iter().copied().collect(),
         };
-        let best = propose(topology, device_nodes);
-        let exists = configured.is_subset(&topology.online);
-        let leaves_some = !usable.is_subset(&configured);
+        let recommended = propose(topology, device_nodes);
+        let is_online = configured.is_subset(&topology.online);
+        let leaves_spare_cpus = !usable.is_subset(&configured);
         let threads_taken = |core: &Core| core.threads.intersection(&configured).count();
         let shares_a_core = topology.cores.iter().any(|core| threads_taken(core) > 1);
-        let near = topology.cpus(|core| device_nodes.contains(&core.node));
-        let is_far =
-            !near.is_empty() && near.is_disjoint(&configured) && configured.is_subset(&usable);
+        let near_devices = topology.cpus(|core| device_nodes.contains(&core.node));
+        let is_far_from_devices =
+            !near_devices.is_empty() && near_devices.is_disjoint(&configured) && configured.is_subset(&usable);
         let is_small = topology.cores.len() < CORES_MIN;
-        let is_good = exists && (is_small || leaves_some && !shares_a_core && !is_far);
-        let broker = if exists && leaves_some {
+        let is_good = is_online && (is_small || leaves_spare_cpus && !shares_a_core && !is_far_from_devices);
+        let broker = if is_online && leaves_spare_cpus {
             configured.clone()
         } else {
-            best.clone()
+            recommended.clone()
         };
-        // An interrupt on the other hyperthread of a broker's core is the second choice.
+        // Prefer cores that the broker doesn't use at all. Fall back to the other hyperthreads of
+        // its cores.
         let mut spare = topology.cpus(|core| core.threads.is_disjoint(&broker));
         if spare.is_empty() {
             spare = &usable - &broker;
         }
         Self {
-            proposed: (!is_good && best != configured).then_some(best),
+            proposed: (!is_good && recommended != configured).then_some(recommended),
             configured,
             broker,
             spare,
         }
     }
 
-    /// The spare CPUs on a device's NUMA node, or all of them if it has none.
+    /// Returns the spare CPUs on a device's NUMA node, or all spare CPUs if that node has none.
     pub(crate) fn spare_near(&self, topology: &Topology, node: Option<usize>) -> Cpus {
         let near = &self.spare & &topology.cpus(|core| Some(core.node) == node);
         if near.is_empty() {
@@ -81,7 +89,9 @@ impl Layout {
     }
 }
 
-fn propose(topology: &Topology, device_nodes: &BTreeSet<usize>) -> Cpus {
+/// Returns the best CPUs for the broker: one hyperthread per physical core, except for the cores
+/// reserved for interrupts. A small machine gets all its CPUs.
+fn propose/*>recommend_broker_cpus*/(topology: &Topology, device_nodes: &BTreeSet<usize>) -> Cpus {
     if topology.cores.len() < CORES_MIN {
         return topology.cpus(|_| true);
     }
@@ -89,13 +99,14 @@ fn propose(topology: &Topology, device_nodes: &BTreeSet<usize>) -> Cpus {
         let cores = topology.cores.iter();
         cores.filter(|core| core.node == *node).collect()
     };
-    let is_enough = |node| cores_of(node).len() >= CORES_MIN;
-    let nodes = if device_nodes.len() == 1 && device_nodes.iter().all(is_enough) {
+    let has_enough_cores = |node| cores_of(node).len() >= CORES_MIN;
+    // If all devices are on one NUMA node with enough cores, use only that node.
+    let nodes = if device_nodes.len() == 1 && device_nodes.iter().all(has_enough_cores) {
         device_nodes.clone()
     } else {
         topology.cores.iter().map(|core| core.node).collect()
     };
-    let taken = nodes.iter().flat_map(|node| {
+    let broker_cores = nodes.iter().flat_map(|node| {
         let cores = cores_of(node);
         let spare = match cores.len() {
             ..CORES_MIN => 0,
@@ -103,6 +114,6 @@ fn propose(topology: &Topology, device_nodes: &BTreeSet<usize>) -> Cpus {
         };
         cores.into_iter().skip(spare)
     });
-    let first_threads = taken.filter_map(|core| core.threads.first().copied());
+    let first_threads = broker_cores.filter_map(|core| core.threads.first().copied());
     first_threads.take(BROKER_CORES_MAX).collect()
 }

@@ -1,17 +1,18 @@
-//! `corelog tune`: compares a host with the table in `tuning/settings.toml`, changes what deviates, and takes that back.
+//! `corelog tune`: compares a host with the table in `tuning/settings.toml`, changes the settings
+//! that deviate, and can undo these changes.
 //!
-//! It reads and writes files below a root folder and does nothing else: it runs no program and asks no broker. So
-//! tests give it a made-up `/sys` and `/proc`. It changes only what the kernel forgets at a reboot, and never anything
-//! that decides whether a flush reaches the disk.
+//! The crate only reads and writes files under a root directory: it runs no program and contacts no
+//! broker. So tests can give it a fake `/sys` and `/proc`. It changes only settings that a reboot
+//! resets, and never one that decides whether a flush reaches the disk.
 //!
-//! `host` reads the machine, `layout` divides its CPUs, `probes` judge each setting, and `changes` writes. The former
-//! values are in `former`.
+//! `host` reads the machine, `layout` divides its CPUs, `probes` check each setting, and `changes`
+//! writes. `undo_state` stores the original values.
 
 mod changes;
 mod cpus;
 mod error;
 mod finding;
-mod former;
+mod former/*>undo_state*/;
 mod host;
 mod layout;
 mod probes;

@@ -1,25 +1,28 @@
-//! Values of the kernel's files. A file often reads otherwise than it was written, so values are compared in one
-//! spelling, which the kernel also takes.
+//! Values of kernel files. A file often reads back differently from how it was written, so values
+//! are compared in a canonical format that the kernel also accepts.
 
 use serde::{Deserialize, Serialize};
 
 use crate::cpus::{self, Cpus};
 use crate::host::Host;
 
-/// How a file spells its value.
+/// The format of the value in a kernel file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Form {
-    /// Words or numbers. Of `none [kyber] bfq`, the value is the choice in brackets.
+pub(crate) enum Form/*>ValueFormat*/ {
+    /// Words or numbers. In a list such as `none [kyber] bfq`, the value is the choice in brackets.
     Text,
-    /// 1 for disabled, 0 for enabled.
+    /// A flag that is 1 for disabled, and 0 for enabled.
     Disabled,
+    /// A list of CPUs, such as `0-3,8`.
     CpuList,
+    /// A hexadecimal mask of CPUs, such as `0000010f`.
     CpuMask,
 }
 
 impl Form {
-    /// None if the file is missing, empty or not of this form.
+    /// Reads a file's value in canonical form. Returns `None` if the file is missing, empty or not
+    /// in this format.
     pub(crate) fn read(self, host: &Host, path: &str) -> Option<String> {
         let text = host.line(path).filter(|text| !text.is_empty())?;
         match self {
@@ -31,22 +34,24 @@ impl Form {
         }
     }
 
-    pub(crate) fn cpus(self, value: &str) -> Option<Cpus> {
+    /// Parses `value` as a CPU mask or as a CPU list, depending on the format.
+    pub(crate) fn cpus/*>parse_cpus*/(self, value: &str) -> Option<Cpus> {
         match self {
             Self::CpuMask => cpus::from_mask(value),
             _ => cpus::from_list(value),
         }
     }
 
-    pub(crate) fn spell(self, cpus: &Cpus) -> String {
+    /// Formats `cpus` as a mask or as a list, depending on the format.
+    pub(crate) fn spell/*>format_cpus*/(self, cpus: &Cpus) -> String {
         match self {
             Self::CpuMask => cpus::mask(cpus),
             _ => cpus::list(cpus),
         }
     }
 
-    /// The values of several files as one cell of a table.
-    pub(crate) fn summary<'a>(self, values: impl Iterator<Item = &'a str>) -> String {
+    /// Combines the values of several files into one text for display, without duplicates.
+    pub(crate) fn summary/*>summarize*/<'a>(self, values: impl Iterator<Item = &'a str>) -> String {
         let mut words: Vec<&str> = match self {
             Self::Text => values.collect(),
             Self::Disabled => {
@@ -54,8 +59,8 @@ impl Form {
                 values.map(word).collect()
             }
             Self::CpuList | Self::CpuMask => {
-                let all = values.filter_map(|value| self.cpus(value)).flatten();
-                return cpus::named(&all.collect());
+                let union = values.filter_map(|value| self.cpus(value)).flatten();
+                return cpus::named(&union.collect());
             }
         };
         words.sort_unstable();
@@ -64,11 +69,13 @@ impl Form {
     }
 }
 
-/// One file that is to get another value.
+/// A planned change to the value of one kernel file.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Change {
+pub struct Change/*>PlannedWrite*/ {
     pub(crate) path: String,
-    pub(crate) form: Form,
+    pub(crate) form/*>format*/: Form,
+    /// The file's current value.
     pub(crate) from: String,
+    /// The value to write.
     pub(crate) to: String,
 }

@@ -1,29 +1,31 @@
-//! Writes the alerts of the table of troubles as Prometheus' rules.
+//! Generates Prometheus alerting rules from the table of problems.
 
 use std::fmt::Write;
 use std::time::Duration;
 
 use crate::troubles::TROUBLES;
 
-/// A rate is taken over so many scrapes, so that one of them may fail.
-const WINDOW_SCRAPES: u32 = 4;
+/// The number of scrape intervals over which a rate is computed. It allows one scrape to fail.
+const WINDOW_SCRAPES/*>RATE_WINDOW_SCRAPES*/: u32 = 4;
 
+/// The parameters of the generated alerting rules.
 #[derive(Clone, Debug)]
 pub struct AlertOptions {
-    /// Prometheus' `scrape_interval`. All times of the rules are multiples of it.
+    /// Prometheus' `scrape_interval`. All durations in the rules are multiples of it.
     pub scrape_interval: Duration,
-    /// The alert about a group that lags is held back until a record has waited for so long.
+    /// The consumer lag that must be exceeded before the alert about a lagging group fires.
     pub lag_max: Duration,
-    /// Where the pages of the manual are.
-    pub manual: String,
+    /// The base URL of the manual, to which each alert's `runbook_url` points.
+    pub manual/*>manual_url*/: String,
 }
 
-/// A file for `rule_files`, in YAML.
-pub fn rule_file(options: &AlertOptions) -> String {
+/// Returns the alerting rules as a YAML file for Prometheus' `rule_files`.
+pub fn rule_file/*>alert_rules_yaml*/(options: &AlertOptions) -> String {
     let scrapes = |count: u32| duration(options.scrape_interval.saturating_mul(count));
     let window = scrapes(WINDOW_SCRAPES);
     let lag = options.lag_max.as_secs_f64();
-    let block = |text: &str, indent: usize| {
+    // Fills in the placeholders, and makes a block scalar, in which nothing needs escaping.
+    let yaml_block = |text: &str, indent: usize| {
         let text = text
             .replace("WINDOW", &window)
             .replace("LAG", &lag.to_string());
@@ -34,26 +36,26 @@ pub fn rule_file(options: &AlertOptions) -> String {
          groups:\n  - name: corelog\n    interval: {}\n    rules:\n",
         scrapes(1)
     );
-    for trouble in TROUBLES {
-        let page = format!("{}/{}", options.manual.trim_end_matches('/'), trouble.page);
+    for problem in TROUBLES {
+        let runbook_url = format!("{}/{}", options.manual.trim_end_matches('/'), problem.page);
         let _ = writeln!(
             file,
             "      - alert: {}\n        expr: {}\n        for: {}\n        labels:\n          severity: {}\n        \
              annotations:\n          summary: {}\n          runbook_url: {}",
-            trouble.alert,
-            block(&trouble.query(trouble.expression, ""), 10),
-            scrapes(trouble.scrapes),
-            trouble.severity,
-            block(trouble.summary, 12),
-            // A string of JSON is one of YAML.
-            serde_json::Value::from(page),
+            problem.alert,
+            yaml_block(&problem.query(problem.expression, ""), 10),
+            scrapes(problem.scrapes),
+            problem.severity,
+            yaml_block(problem.summary, 12),
+            // A JSON string is also a valid YAML string.
+            serde_json::Value::from(runbook_url),
         );
     }
     file
 }
 
-/// As Prometheus reads it.
-fn duration(time: Duration) -> String {
+/// Formats a duration in Prometheus' syntax, such as `15s` or `500ms`.
+fn duration/*>format_duration*/(time: Duration) -> String {
     match time.subsec_millis() {
         0 => format!("{}s", time.as_secs()),
         _ => format!("{}ms", time.as_millis()),

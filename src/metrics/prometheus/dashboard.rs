@@ -1,21 +1,34 @@
-//! A dashboard for Grafana.
+//! Generates the Grafana dashboard.
 
 use serde_json::{Value, json};
 
 use crate::troubles::TROUBLES;
 
-/// Grafana's grid is so wide.
-const COLUMNS: usize = 24;
-/// The width and the height of a tile.
-const TILE: usize = 4;
+/// The width of Grafana's layout grid.
+const COLUMNS/*>GRID_COLUMNS*/: usize = 24;
+/// The width and height of a status tile, in grid units.
+const TILE/*>TILE_SIZE*/: usize = 4;
+const GRAPHS_PER_LINE: usize = 3;
+/// The width and height of a graph, in grid units.
+const GRAPH_SIZE: usize = COLUMNS / GRAPHS_PER_LINE;
 
-/// Title, Grafana's unit, the legend, and the query. In a query, `{}` selects the cluster and `[]` is the time of a rate.
-type Panel<'a> = (&'a str, &'a str, &'a str, &'a str);
+/// The position and size of a panel, in grid units.
+struct GridPosition {
+    x: usize,
+    y: usize,
+    width: usize,
+    height: usize,
+}
 
+/// A panel's title, Grafana unit, legend and query. In a query, `{}` selects the cluster and `[]`
+/// stands for the rate interval.
+type Panel/*>PanelSpec*/<'a> = (&'a str, &'a str, &'a str, &'a str);
+
+/// The titled rows of graphs below the status tiles.
 #[rustfmt::skip]
-const ROWS: &[(&str, &[Panel<'_>])] = &[
+const ROWS/*>GRAPH_ROWS*/: &[(&str, &[Panel<'_>])] = &[
     ("Nodes", &[
-        ("Reached by the others", "bool", "node {{peer}}", "min by (peer) (corelog_peer_reachable{})"),
+        ("Reachable from the other nodes", "bool", "node {{peer}}", "min by (peer) (corelog_peer_reachable{})"),
         ("Replication lag", "s", "node {{peer}}", "max by (peer) (corelog_peer_lag_seconds{})"),
         ("Replication lag in bytes", "bytes", "node {{peer}}", "sum by (peer) (corelog_peer_lag_bytes{})"),
         ("Partitions led", "short", "node {{node}}", "corelog_leader_partitions{}"),
@@ -30,7 +43,7 @@ const ROWS: &[(&str, &[Panel<'_>])] = &[
             "histogram_quantile(0.99, sum by (phase, le) (rate(corelog_request_duration_seconds_bucket{job=\"$job\",api=\"Produce\"}[])))"),
         ("Produce p99 by node", "s", "node {{node}}",
             "histogram_quantile(0.99, sum by (node, le) (rate(corelog_request_duration_seconds_bucket{job=\"$job\",api=\"Produce\",phase=\"total\"}[])))"),
-        ("p99 by API, with waits", "s", "{{api}}",
+        ("p99 by API, including waits", "s", "{{api}}",
             "histogram_quantile(0.99, sum by (api, le) (rate(corelog_request_duration_seconds_bucket{job=\"$job\",phase=\"total\"}[])))"),
     ]),
     ("Disks", &[
@@ -61,27 +74,32 @@ const ROWS: &[(&str, &[Panel<'_>])] = &[
     ]),
 ];
 
-/// For Grafana's import, or its folder of dashboards.
+/// Returns the dashboard as JSON, to be imported into Grafana or put into its dashboard directory.
 pub fn dashboard() -> Value {
     let mut panels = Vec::new();
-    for trouble in TROUBLES {
-        for (title, query) in trouble.tiles {
+    for problem in TROUBLES {
+        for (title, query) in problem.tiles {
             panels.push(tile(
                 panels.len(),
                 title,
-                &trouble.query(query, "job=\"$job\","),
+                &problem.query(query, "job=\"$job\","),
             ));
         }
     }
     let mut top = (panels.len() * TILE).div_ceil(COLUMNS) * TILE;
     for (title, row) in ROWS {
-        let at = json!({"x": 0, "y": top, "w": COLUMNS, "h": 1});
-        panels.push(json!({"type": "row", "title": title, "gridPos": at}));
-        for (place, graph) in row.iter().enumerate() {
-            let at = [place % 3 * 8, top + 1 + place / 3 * 8, 8, 8];
-            panels.push(panel("timeseries", *graph, at));
+        let position = json!({"x": 0, "y": top, "w": COLUMNS, "h": 1});
+        panels.push(json!({"type": "row", "title": title, "gridPos": position}));
+        for (index, graph) in row.iter().enumerate() {
+            let position = GridPosition {
+                x: index % GRAPHS_PER_LINE * GRAPH_SIZE,
+                y: top + 1 + index / GRAPHS_PER_LINE * GRAPH_SIZE,
+                width: GRAPH_SIZE,
+                height: GRAPH_SIZE,
+            };
+            panels.push(panel("timeseries", *graph, position));
         }
-        top += 1 + row.len().div_ceil(3) * 8;
+        top += 1 + row.len().div_ceil(GRAPHS_PER_LINE) * GRAPH_SIZE;
     }
     for (id, panel) in (1..).zip(&mut panels) {
         panel["id"] = json!(id);
@@ -97,37 +115,42 @@ pub fn dashboard() -> Value {
     })
 }
 
-/// It shows this moment, and is only green while a node answers.
-fn tile(place: usize, title: &str, query: &str) -> Value {
+/// Builds a panel that shows the current value of `query`. It is green only while the value is 0
+/// and a node responds to scrapes.
+fn tile/*>status_tile*/(index: usize, title: &str, query: &str) -> Value {
+    // A query without series yields 0 while any node is scraped, and no data otherwise.
     let query = format!("{query} or 0 * max(corelog_node_info{{}})");
-    let at = [
-        place * TILE % COLUMNS,
-        place * TILE / COLUMNS * TILE,
-        TILE,
-        TILE,
-    ];
-    let mut tile = panel("stat", (title, "short", "", &query), at);
+    let position = GridPosition {
+        x: index * TILE % COLUMNS,
+        y: index * TILE / COLUMNS * TILE,
+        width: TILE,
+        height: TILE,
+    };
+    let mut tile = panel("stat", (title, "short", "", &query), position);
     let steps = [("red", None), ("green", Some(0)), ("red", Some(1))];
     let steps = steps.map(|(color, value)| json!({"color": color, "value": value}));
-    let silence = json!({"match": "null", "result": {"text": "no answer", "color": "red"}});
+    let no_data = json!({"match": "null", "result": {"text": "no answer", "color": "red"}});
     let defaults = &mut tile["fieldConfig"]["defaults"];
     defaults["thresholds"] = json!({"mode": "absolute", "steps": steps});
-    defaults["mappings"] = json!([{"type": "special", "options": silence}]);
+    defaults["mappings"] = json!([{"type": "special", "options": no_data}]);
     tile["options"] = json!({"reduceOptions": {"calcs": ["last"]}, "graphMode": "none"});
     tile["targets"][0]["instant"] = json!(true);
     tile
 }
 
+/// Returns a reference to the data source that the dashboard's variable `source` selects.
 fn data_source() -> Value {
     json!({"type": "prometheus", "uid": "${source}"})
 }
 
-fn panel(kind: &str, (title, unit, legend, query): Panel<'_>, [x, y, w, h]: [usize; 4]) -> Value {
+/// Builds the JSON of a panel of Grafana's type `kind`, and expands the placeholders of its query.
+fn panel(kind: &str, spec: Panel<'_>, position: GridPosition) -> Value {
+    let (title, unit, legend, query) = spec;
     let query = query.replace("{}", "{job=\"$job\"}");
     let query = query.replace("[]", "[$__rate_interval]");
     json!({
         "type": kind, "title": title, "datasource": data_source(),
-        "gridPos": {"x": x, "y": y, "w": w, "h": h},
+        "gridPos": {"x": position.x, "y": position.y, "w": position.width, "h": position.height},
         "fieldConfig": {"defaults": {"unit": unit, "min": 0}, "overrides": []},
         "targets": [{"refId": "A", "expr": query, "legendFormat": legend}],
     })

@@ -1,91 +1,102 @@
-//! Sums up the figures of all intervals, and writes them in Prometheus' text format.
+//! Accumulates the metrics of all intervals, and writes them in Prometheus' text format.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use super::table::{Kind, METRICS, Metric, READY, READY_HELP, Rows, Source};
+use super::table::{Kind, METRICS, Metric, READY_METRIC, READY_HELP, SeriesSink, MetricSource};
 use crate::{Figures, Latencies, NAMED_MAX};
 
 /// The upper bounds of every histogram's buckets, in seconds.
-const BOUNDS: [f64; 17] = [
+const BOUNDS/*>BUCKET_BOUNDS*/: [f64; 17] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     5.0, 10.0, 30.0,
 ];
-/// The counter of a topic or client that is named again within so many intervals goes on where it was.
+/// The number of intervals for which the counter of a topic or client is kept after it loses its
+/// row. If the row returns in time, the counter continues.
 const HIDDEN_INTERVALS_MAX: u64 = 3600;
-/// Unless a metric has more series than this.
+/// The number of series per metric above which hidden series are dropped early.
 const SERIES_MAX: usize = 4 * NAMED_MAX;
 
-/// What `/metrics` shows of the figures.
+/// Accumulates counters and histograms over all intervals, and renders the text of `/metrics`.
 #[derive(Default)]
 pub struct Exposition {
-    last: Option<Arc<Figures>>,
-    intervals: u64,
-    /// By the metric's place in the table. Gauges have none.
-    sums: BTreeMap<usize, Sums>,
+    /// The latest interval, from which gauges are read.
+    last/*>latest*/: Option<Arc<Figures>>,
+    /// The number of intervals added so far, which is also the number of the latest interval.
+    intervals/*>interval_count*/: u64,
+    /// The accumulated series, by the metric's index in [`METRICS`]. Gauges have no entry.
+    sums/*>totals*/: BTreeMap<usize, Sums>,
 }
 
-/// By their labels, as they are written.
-type Sums = BTreeMap<String, Series>;
+/// The series of one metric, keyed by their rendered labels.
+type Sums/*>SeriesByLabels*/ = BTreeMap<String, Series>;
 
+/// The current value of one Prometheus time series.
 #[derive(Default)]
 struct Series {
+    /// The value of a counter or gauge, or the sum of a histogram.
     value: f64,
-    /// Of a histogram: a count for each bound, and the count of all.
+    /// A histogram's cumulative count for each bound, followed by its total count. Empty for other
+    /// kinds of metric.
     buckets: Vec<u64>,
-    /// The last interval that had it.
-    seen: u64,
+    /// The number of the last interval that had a value for this series.
+    seen/*>last_seen_interval*/: u64,
 }
 
-/// Adds one interval to the series of a metric.
-struct Adder<'a> {
+/// Adds the values of one interval to the series of a metric.
+struct Adder/*>SeriesAccumulator*/<'a> {
     metric: &'a Metric,
-    sums: &'a mut Sums,
+    sums/*>totals*/: &'a mut Sums,
+    /// The number of the interval that is being added.
     interval: u64,
-    labels: String,
+    /// A reused buffer for the rendered labels of a series.
+    labels/*>label_buffer*/: String,
 }
 
 impl Exposition {
-    pub fn add(&mut self, figures: Arc<Figures>) {
+    /// Adds an interval to the counters and histograms, and keeps it as the source of the gauges.
+    pub fn add(&mut self, metrics: Arc<Figures>) {
         self.intervals += 1;
-        for (place, metric) in METRICS.iter().enumerate() {
+        for (index, metric) in METRICS.iter().enumerate() {
             if metric.kind == Kind::Gauge {
                 continue;
             }
-            let sums = self.sums.entry(place).or_default();
-            read(metric, &figures, sums, self.intervals);
-            if matches!(metric.source, Source::Current(_)) {
-                forget(sums, self.intervals);
+            let totals = self.sums.entry(index).or_default();
+            read(metric, &metrics, totals, self.intervals);
+            if matches!(metric.source, MetricSource::Current(_)) {
+                forget(totals, self.intervals);
             }
         }
-        self.last = Some(figures);
+        self.last = Some(metrics);
     }
 
-    /// Whole lines.
-    pub fn text(&self, is_ready: bool) -> String {
+    /// Returns all metrics in Prometheus' text format, ending in a newline. Before the first
+    /// interval, there is only `corelog_ready`.
+    pub fn text/*>render*/(&self, is_ready: bool) -> String {
         let mut text = String::new();
-        head(&mut text, READY, Kind::Gauge, READY_HELP);
-        let _ = writeln!(text, "{READY} {}", u8::from(is_ready));
-        let Some(figures) = &self.last else {
+        head(&mut text, READY_METRIC, Kind::Gauge, READY_HELP);
+        let _ = writeln!(text, "{READY_METRIC} {}", u8::from(is_ready));
+        let Some(metrics) = &self.last else {
             return text;
         };
-        let node = format!("node=\"{}\"", figures.node);
-        for (place, metric) in METRICS.iter().enumerate() {
-            let mut fresh = Sums::new();
-            let sums = match (self.sums.get(&place), metric.source) {
-                (Some(sums), Source::Lasting(_) | Source::Current(_)) => sums,
+        let node = format!("node=\"{}\"", metrics.node);
+        for (index, metric) in METRICS.iter().enumerate() {
+            let mut current = Sums::new();
+            let totals = match (self.sums.get(&index), metric.source) {
+                (Some(totals), MetricSource::Lasting(_) | MetricSource::Current(_)) => totals,
                 _ => {
-                    read(metric, figures, &mut fresh, self.intervals);
-                    read_tally(metric, &mut fresh, self.intervals);
-                    &fresh
+                    // Gauges and process-wide metrics are not accumulated here, so read them now.
+                    read(metric, metrics, &mut current, self.intervals);
+                    read_tally(metric, &mut current, self.intervals);
+                    &current
                 }
             };
-            let lasts = matches!(metric.source, Source::Lasting(_));
+            let is_permanent = matches!(metric.source, MetricSource::Lasting(_));
             let name = format!("corelog_{}", metric.name);
             head(&mut text, &name, metric.kind, metric.help);
-            for (labels, series) in sums {
-                if lasts || series.seen == self.intervals {
+            for (labels, series) in totals {
+                if is_permanent || series.seen == self.intervals {
                     series.write(&mut text, &name, &format!("{node}{labels}"));
                 }
             }
@@ -94,50 +105,56 @@ impl Exposition {
     }
 }
 
-fn read(metric: &Metric, figures: &Figures, sums: &mut Sums, interval: u64) {
-    if let Source::Lasting(read) | Source::Current(read) = metric.source {
-        read(figures, &mut Adder::new(metric, sums, interval));
+/// Adds the values of `metric` in one interval to `totals`. Does nothing for a process-wide metric.
+fn read/*>collect_from_interval*/(metric: &Metric, metrics: &Figures, totals: &mut Sums, interval: u64) {
+    if let MetricSource::Lasting(collect) | MetricSource::Current(collect) = metric.source {
+        collect(metrics, &mut Adder::new(metric, totals, interval));
     }
 }
 
-fn read_tally(metric: &Metric, sums: &mut Sums, interval: u64) {
-    if let Source::Tally(tally) = metric.source {
-        let mut adder = Adder::new(metric, sums, interval);
-        for (label, value) in tally.values() {
-            adder.put(&[&label], value);
+/// Adds the current values of a process-wide metric to `totals`. Does nothing for other metrics.
+fn read_tally/*>collect_process_metric*/(metric: &Metric, totals: &mut Sums, interval: u64) {
+    if let MetricSource::Tally(source) = metric.source {
+        let mut accumulator = Adder::new(metric, totals, interval);
+        for (label, value) in source.values() {
+            accumulator.add_value(&[&label], value);
         }
     }
 }
 
-/// Drops the series that have been hidden for long, or for longest if there are too many.
-fn forget(sums: &mut Sums, interval: u64) {
-    let mut oldest = interval.saturating_sub(HIDDEN_INTERVALS_MAX);
-    if sums.len() > SERIES_MAX {
-        let mut seen: Vec<u64> = sums.values().map(|series| series.seen).collect();
-        let (_, last_dropped, _) = seen.select_nth_unstable(sums.len() - SERIES_MAX - 1);
-        oldest = oldest.max(*last_dropped + 1).min(interval);
+/// Drops the series that have had no value for too long. If there are too many series, also drops
+/// those that have been hidden longest.
+fn forget/*>evict_hidden_series*/(totals: &mut Sums, interval: u64) {
+    let mut oldest_kept = interval.saturating_sub(HIDDEN_INTERVALS_MAX);
+    if totals.len() > SERIES_MAX {
+        let mut last_seen: Vec<u64> = totals.values().map(|series| series.seen).collect();
+        let (_, last_dropped, _) = last_seen.select_nth_unstable(totals.len() - SERIES_MAX - 1);
+        // The series of the current interval are always kept.
+        oldest_kept = oldest_kept.max(*last_dropped + 1).min(interval);
     }
-    sums.retain(|_, series| series.seen >= oldest);
+    totals.retain(|_, series| series.seen >= oldest_kept);
 }
 
-fn head(text: &mut String, name: &str, kind: Kind, help: &str) {
+/// Appends a metric's `# HELP` and `# TYPE` lines.
+fn head/*>write_header*/(text: &mut String, name: &str, kind: Kind, help: &str) {
     let _ = writeln!(text, "# HELP {name} {help}.\n# TYPE {name} {}", kind.name());
 }
 
 impl<'a> Adder<'a> {
-    fn new(metric: &'a Metric, sums: &'a mut Sums, interval: u64) -> Self {
+    fn new(metric: &'a Metric, totals: &'a mut Sums, interval: u64) -> Self {
         Self {
             metric,
-            sums,
+            sums: totals,
             interval,
             labels: String::new(),
         }
     }
 
-    /// Rows with the same labels share a series: Prometheus refuses a second one.
-    fn change(&mut self, values: &[&str], change: impl FnOnce(&mut Series)) {
+    /// Applies `update` to the series with these label values, and creates the series if needed.
+    /// SeriesSink with the same labels share a series, because Prometheus rejects duplicates.
+    fn change/*>update_series*/(&mut self, label_values: &[&str], update: impl FnOnce(&mut Series)) {
         self.labels.clear();
-        for (name, value) in self.metric.labels.iter().zip(values) {
+        for (name, value) in self.metric.labels.iter().zip(label_values) {
             self.labels.extend([",", name, "=\""]);
             for character in value.chars() {
                 match character {
@@ -150,17 +167,18 @@ impl<'a> Adder<'a> {
             }
             self.labels.push('"');
         }
+        // Look up first, so that the key is cloned only for a new series.
         let series = match self.sums.get_mut(&self.labels) {
             Some(series) => series,
             None => self.sums.entry(self.labels.clone()).or_default(),
         };
         series.seen = self.interval;
-        change(series);
+        update(series);
     }
 }
 
-impl Rows for Adder<'_> {
-    fn put(&mut self, labels: &[&str], value: f64) {
+impl SeriesSink for Adder<'_> {
+    fn add_value(&mut self, labels: &[&str], value: f64) {
         self.change(labels, |series| series.value += value);
     }
 
@@ -177,9 +195,11 @@ impl Rows for Adder<'_> {
 }
 
 impl Series {
+    /// Appends the series in Prometheus' text format: one line, or a histogram's buckets, sum and
+    /// count.
     fn write(&self, text: &mut String, name: &str, labels: &str) {
         let value = self.value;
-        let Some(all) = self.buckets.last() else {
+        let Some(total) = self.buckets.last() else {
             let _ = if value == f64::INFINITY {
                 writeln!(text, "{name}{{{labels}}} +Inf")
             } else {
@@ -190,15 +210,16 @@ impl Series {
         for (bound, count) in BOUNDS.iter().zip(&self.buckets) {
             let _ = writeln!(text, "{name}_bucket{{{labels},le=\"{bound}\"}} {count}");
         }
-        let _ = writeln!(text, "{name}_bucket{{{labels},le=\"+Inf\"}} {all}");
+        let _ = writeln!(text, "{name}_bucket{{{labels},le=\"+Inf\"}} {total}");
         let _ = writeln!(text, "{name}_sum{{{labels}}} {value}");
-        let _ = writeln!(text, "{name}_count{{{labels}}} {all}");
+        let _ = writeln!(text, "{name}_count{{{labels}}} {total}");
     }
 }
 
 #[cfg(test)]
 impl Exposition {
-    pub(super) fn series_most(&self) -> usize {
+    /// Returns the largest number of series that any metric has.
+    pub(super) fn series_most/*>series_count_max*/(&self) -> usize {
         self.sums.values().map(Sums::len).max().unwrap_or(0)
     }
 }

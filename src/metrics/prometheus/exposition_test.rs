@@ -1,4 +1,4 @@
-//! The text of `/metrics`.
+//! Tests of the text of `/metrics`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use crate::{
     ClientFigures, Figures, Latencies, Monitor, NAMED_MAX, Phase, RequestFigures, tallies,
 };
 
-fn clients(ids: impl IntoIterator<Item = impl ToString>) -> Arc<Figures> {
+/// Returns an interval of node 2 in which each client has sent five requests.
+fn clients/*>interval_with_clients*/(ids: impl IntoIterator<Item = impl ToString>) -> Arc<Figures> {
     let clients = ids.into_iter().map(|id| ClientFigures {
         principal: "User:a".into(),
         client_id: id.to_string(),
@@ -23,28 +24,28 @@ fn clients(ids: impl IntoIterator<Item = impl ToString>) -> Arc<Figures> {
     })
 }
 
-/// The lines that begin so, without that.
-fn lines(exposition: &Exposition, start: &str) -> Vec<String> {
+/// Returns the rest of each line that starts with `prefix`.
+fn lines/*>lines_after_prefix*/(exposition: &Exposition, prefix: &str) -> Vec<String> {
     let text = exposition.text(true);
-    let found = text.lines().filter_map(|line| line.strip_prefix(start));
-    found.map(str::to_owned).collect()
+    let matching = text.lines().filter_map(|line| line.strip_prefix(prefix));
+    matching.map(str::to_owned).collect()
 }
 
 const REQUESTS: &str = "corelog_client_requests_total{node=\"2\",principal=\"User:a\",client_id=";
 
 #[test]
 fn names_follow_the_conventions() {
-    let all = described();
-    let names: BTreeSet<&str> = all.iter().map(|metric| &*metric.name).collect();
-    assert_eq!(names.len(), all.len());
-    for metric in &all {
+    let descriptions = described();
+    let names: BTreeSet<&str> = descriptions.iter().map(|metric| &*metric.name).collect();
+    assert_eq!(names.len(), descriptions.len());
+    for metric in &descriptions {
         let is_counter = metric.kind == Kind::Counter;
         assert_eq!(is_counter, metric.name.ends_with("_total"), "{metric:?}");
     }
 }
 
 #[test]
-fn a_node_that_starts_says_only_that() {
+fn a_node_that_starts_says_only_that/*>a_starting_node_exposes_only_that_it_is_not_ready*/() {
     let text = Exposition::default().text(false);
     assert!(text.ends_with("gauge\ncorelog_ready 0\n") && text.lines().count() == 3);
 }
@@ -83,10 +84,10 @@ fn a_name_cannot_leave_its_label_nor_repeat_a_series() {
 fn a_histogram_sums_up_its_intervals_and_stays_while_nothing_happens() {
     let mut exposition = Exposition::default();
     for millis in [2, 40_000] {
-        let took = Latencies::of(Duration::from_millis(millis), 3);
+        let latencies = Latencies::of(Duration::from_millis(millis), 3);
         let requests = vec![RequestFigures {
             api: "Produce".into(),
-            phases: vec![(Phase::Flush, took)],
+            phases: vec![(Phase::Flush, latencies)],
             ..RequestFigures::default()
         }];
         exposition.add(Arc::new(Figures {
@@ -95,21 +96,21 @@ fn a_histogram_sums_up_its_intervals_and_stays_while_nothing_happens() {
         }));
     }
     exposition.add(Arc::default());
-    let of = |part: &str| {
+    let lines_of = |part: &str| {
         let labels = "node=\"0\",api=\"Produce\",phase=\"flush\"";
-        let start = format!("corelog_request_duration_seconds_{part}{{{labels}");
-        lines(&exposition, &start)
+        let prefix = format!("corelog_request_duration_seconds_{part}{{{labels}");
+        lines(&exposition, &prefix)
     };
-    let buckets = of("bucket");
+    let buckets = lines_of("bucket");
     assert_eq!(buckets[3..5], [",le=\"0.001\"} 0", ",le=\"0.0025\"} 3"]);
     assert_eq!(buckets[16..], [",le=\"30\"} 3", ",le=\"+Inf\"} 6"]);
-    assert_eq!([of("sum"), of("count")], [["} 120.006"], ["} 6"]]);
+    assert_eq!([lines_of("sum"), lines_of("count")], [["} 120.006"], ["} 6"]]);
     let never = lines(&exposition, "corelog_disk_full_in_seconds");
     assert_eq!(never, ["{node=\"0\"} +Inf"]);
 }
 
 #[test]
-fn tallies_are_shown_as_they_are() {
+fn tallies_are_shown_as_they_are/*>process_wide_metrics_are_not_accumulated_again*/() {
     let mut exposition = Exposition::default();
     tallies::LOGINS_FAILED.add("PLAIN", 2.0);
     tallies::AUDIT_LINES_DROPPED.add("", 1.0);
@@ -128,14 +129,14 @@ fn a_hint_is_a_series_for_just_as_long_as_it_is_reported() {
     let mut exposition = Exposition::default();
     let mut logged = 0;
     for second in 0..60 {
-        let mut figures = Figures::default();
-        figures.cluster.has_quorum = true;
-        figures.flush_running_seconds = if second < 20 { 5.0 } else { 0.0 };
-        let (figures, report, changes) = monitor.observe(second, figures);
-        exposition.add(figures);
+        let mut metrics = Figures::default();
+        metrics.cluster.has_quorum = true;
+        metrics.flush_running_seconds = if second < 20 { 5.0 } else { 0.0 };
+        let (metrics, report, changes) = monitor.observe(second, metrics);
+        exposition.add(metrics);
         let series = lines(&exposition, "corelog_hint{");
         assert_eq!(series.len(), report.hints.len());
-        assert!(series.iter().all(|one| one.contains("kind=\"slow_disk\"")));
+        assert!(series.iter().all(|line| line.contains("kind=\"slow_disk\"")));
         logged += changes.len();
     }
     assert_eq!(logged, 2);
@@ -143,9 +144,9 @@ fn a_hint_is_a_series_for_just_as_long_as_it_is_reported() {
 
 #[test]
 fn each_hint_has_an_alert_and_a_tile_that_read_its_series() {
-    for trouble in crate::troubles::TROUBLES {
-        let has_tile = trouble.tiles.iter().any(|tile| tile.1.contains("HINT"));
-        let found = [has_tile, trouble.expression.contains("HINT")];
-        assert_eq!(found, [trouble.hint.is_some(); 2], "{}", trouble.alert);
+    for problem in crate::troubles::TROUBLES {
+        let has_tile = problem.tiles.iter().any(|tile| tile.1.contains("HINT"));
+        let uses_hint = [has_tile, problem.expression.contains("HINT")];
+        assert_eq!(uses_hint, [problem.hint.is_some(); 2], "{}", problem.alert);
     }
 }

@@ -1,4 +1,5 @@
-//! The figures for Prometheus: the table of metrics, their text, and the alerts and the dashboard that read them.
+//! Prometheus support: the table of metrics, their text format, and the alerts and dashboard that
+//! query them.
 
 mod alerts;
 mod dashboard;

@@ -1,50 +1,59 @@
-//! The table of metrics: names, meanings, and where each is found in the figures. The reference is made from it.
+//! The table of metrics: the name, description and source of each. The reference page is generated
+//! from it.
 
 use crate::tallies::{self, Tally};
 use crate::{Degraded, Figures, Hint, Latencies, Mirror, NAMED_MAX};
 
+/// The Prometheus type of a metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum Kind/*>MetricKind*/ {
     Counter,
     Gauge,
     Histogram,
 }
 
-/// A metric as the reference lists it.
+/// A metric's entry in the reference page.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Description {
+pub struct Description/*>MetricDescription*/ {
     pub name: String,
     pub kind: Kind,
     pub labels: Vec<&'static str>,
     pub help: &'static str,
 }
 
-/// Takes the series of one metric, by the values of their labels. A counter's value is what it has grown by.
-pub(super) trait Rows {
-    fn put(&mut self, labels: &[&str], value: f64);
-    fn spread(&mut self, labels: &[&str], latencies: &Latencies);
+/// Receives the values of one metric. Each series is identified by the values of its labels.
+pub(super) trait SeriesSink {
+    /// Adds `value` to a series. For a counter, `value` is the increase during the interval.
+    fn add_value(&mut self, labels: &[&str], value: f64);
+    /// Adds the durations of one interval to a histogram series.
+    fn spread/*>add_histogram*/(&mut self, labels: &[&str], latencies: &Latencies);
 }
 
+/// The origin of a metric's values, which also determines how long its series are exposed.
 #[derive(Clone, Copy)]
-pub(super) enum Source {
-    /// Its series stay once they were there, because their labels have few values.
-    Lasting(fn(&Figures, &mut dyn Rows)),
-    /// Only the series are shown that the last figures have.
-    Current(fn(&Figures, &mut dyn Rows)),
-    Tally(&'static Tally),
+pub(super) enum MetricSource {
+    /// Read from each interval. A series stays exposed once it has appeared, which suits labels
+    /// with few values.
+    Lasting/*>Permanent*/(fn(&Figures, &mut dyn SeriesSink)),
+    /// Read from each interval. Only the series of the latest interval are exposed.
+    Current(fn(&Figures, &mut dyn SeriesSink)),
+    /// Read from a process-wide metric at each scrape.
+    Tally/*>ProcessWide*/(&'static Tally),
 }
 
+/// The definition of one Prometheus metric.
 pub(super) struct Metric {
-    /// Without `corelog_`.
+    /// The name without the prefix `corelog_`.
     pub(super) name: &'static str,
     pub(super) kind: Kind,
-    /// Beside `node`, which all have.
+    /// The label names other than `node`, which every metric has.
     pub(super) labels: &'static [&'static str],
     pub(super) help: &'static str,
-    pub(super) source: Source,
+    pub(super) source: MetricSource,
 }
 
 impl Kind {
+    /// Returns the type as a `# TYPE` line spells it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",
@@ -54,27 +63,31 @@ impl Kind {
     }
 }
 
-pub(super) const READY: &str = "corelog_ready";
+/// The name of the readiness gauge. It is not in the table, because it exists before the first
+/// interval.
+pub(super) const READY_METRIC: &str = "corelog_ready";
 pub(super) const READY_HELP: &str =
-    "1 while /ready says yes. The only metric of a node that still starts";
+    "1 if /ready reports that the node is ready. A node that is still starting has no other metric";
 
-/// All of this table, in the order of `/metrics`.
-pub fn described() -> Vec<Description> {
+/// Returns the descriptions of `corelog_ready` and of all metrics of this table, in the order of
+/// `/metrics`.
+pub fn described/*>describe_metric_table*/() -> Vec<Description> {
     let ready = Description {
-        name: READY.to_owned(),
+        name: READY_METRIC.to_owned(),
         kind: Kind::Gauge,
         labels: Vec::new(),
         help: READY_HELP,
     };
-    let all = METRICS.iter().map(|metric| Description {
+    let table = METRICS.iter().map(|metric| Description {
         name: format!("corelog_{}", metric.name),
         kind: metric.kind,
         labels: [&["node"], metric.labels].concat(),
         help: metric.help,
     });
-    std::iter::once(ready).chain(all).collect()
+    std::iter::once(ready).chain(table).collect()
 }
 
+/// Defines `METRICS` from rows of the form `Kind "name" [labels] "help" source;`.
 macro_rules! metrics {
     ($($kind:ident $name:literal [$($label:ident),*] $help:literal $source:expr;)*) => {
         pub(super) static METRICS: &[Metric] = &[$(Metric {
@@ -87,39 +100,40 @@ macro_rules! metrics {
     };
 }
 
-/// One series.
-macro_rules! one {
-    (|$figures:pat_param| $value:expr) => {
-        Source::Current(|$figures, rows| rows.put(&[], Number::float($value)))
+/// Builds the source of a metric that has a single series.
+macro_rules! single_series {
+    (|$metrics:pat_param| $value:expr) => {
+        MetricSource::Current(|$metrics, sink| sink.add_value(&[], ToF64::to_f64($value)))
     };
 }
 
-/// A series for each row of a list.
-macro_rules! each {
+/// Builds the source of a metric that has one series per row of a list.
+macro_rules! series_per_row {
     ($($list:ident).+, |$row:ident| [$($label:expr),*] $value:expr) => {
-        Source::Current(|figures, rows| {
-            for $row in &figures.$($list).+ {
-                rows.put(&[$(&$label.to_string()),*], Number::float($value));
+        MetricSource::Current(|metrics, sink| {
+            for $row in &metrics.$($list).+ {
+                sink.add_value(&[$(&$label.to_string()),*], ToF64::to_f64($value));
             }
         })
     };
 }
 
-trait Number {
-    fn float(self) -> f64;
+/// Converts a value to `f64`, the only type of a Prometheus sample.
+trait ToF64 {
+    fn to_f64(self) -> f64;
 }
 
-macro_rules! numbers {
+macro_rules! impl_to_f64 {
     ($($type:ty: $convert:expr;)*) => {$(
-        impl Number for $type {
-            fn float(self) -> f64 {
+        impl ToF64 for $type {
+            fn to_f64(self) -> f64 {
                 $convert(self)
             }
         }
     )*};
 }
 
-numbers! {
+impl_to_f64! {
     f64: std::convert::identity;
     u64: |count| count as f64;
     u32: f64::from;
@@ -128,155 +142,158 @@ numbers! {
 }
 
 metrics! {
-    Gauge "node_info" [version] "Always 1. Gives the metrics of cores their node"
-        Source::Current(|_, rows| rows.put(&[env!("CARGO_PKG_VERSION")], 1.0));
-    Gauge "hint" [kind, peer, core, topic, partition, group, client_id] "1 while this node has a hint, with its culprit. Alerts fire on it. No series while there is none"
-        Source::Current(hints);
-    Gauge "nodes" [] "Nodes of the cluster" one!(|f| f.cluster.nodes);
-    Gauge "unreachable_nodes" [] "Nodes that this node does not reach"
-        one!(|f| f.peers.iter().filter(|p| !p.is_reachable).count() as u64);
-    Gauge "peer_reachable" [peer] "1 while this node reaches another one"
-        each!(peers, |p| [p.node] p.is_reachable);
-    Gauge "controller_quorum_reachable" [] "1 while this node reaches a majority of the controller quorum"
-        one!(|f| f.cluster.has_quorum);
-    Gauge "controller_id" [] "The node id of the active controller, or -1 if this node reaches none"
-        one!(|f| f.cluster.controller.unwrap_or(-1));
-    Gauge "partitions" [] "Partitions of the cluster" one!(|f| f.cluster.partitions);
-    Gauge "leader_partitions" [] "Partitions that this node leads" one!(|f| f.cluster.led);
-    Gauge "offline_partitions" [] "Partitions of the cluster whose leader or quorum this node does not reach"
-        one!(|f| f.cluster.degraded.offline);
-    Gauge "under_replicated_partitions" [] "Partitions of the cluster with a replica that is out of sync or unreachable"
-        one!(|f| f.cluster.degraded.under_replicated);
-    Gauge "under_min_isr_partitions" [] "Partitions of the cluster below min.insync.replicas"
-        one!(|f| f.cluster.degraded.below_min_isr);
-    Gauge "peer_out_of_sync_replicas" [peer] "Replicas on another node that are not in the ISR"
-        each!(peers, |p| [p.node] p.out_of_sync);
-    Gauge "peer_lag_bytes" [peer] "What another node lacks of the partitions that this node leads, estimated from their mean batch size"
-        each!(peers, |p| [p.node] p.lag_bytes);
-    Gauge "peer_lag_seconds" [peer] "The longest time since another node had all committed records of a partition that this node leads"
-        each!(peers, |p| [p.node] p.lag_seconds);
-    Gauge "peer_repair_yielding" [peer] "1 while this node slows down a repair or move to another node, so that producers don't feel it"
-        each!(peers, |p| [p.node] p.is_repair_yielding);
-    Counter "leader_elections_total" [reason] "Leaderships that this node has won: at a start, by a transfer, after leader_lost or a timeout"
-        each!(cluster.elections, |e| [e.name] e.count);
-    Gauge "moving_partitions" [reason] "Partitions of the cluster whose replicas are changing: requested, for a drain, for missing replicas or for balance"
-        each!(cluster.moving, |m| [m.name] m.count);
+    Gauge "node_info" [version] "Always 1. Join with it to add the label node to the per-core metrics"
+        MetricSource::Current(|_, sink| sink.add_value(&[env!("CARGO_PKG_VERSION")], 1.0));
+    Gauge "hint" [kind, peer, core, topic, partition, group, client_id] "1 for each active hint of this node; the labels identify the cause. Alerts are based on it. Absent while no hint is active"
+        MetricSource::Current(hints);
+    Gauge "nodes" [] "Nodes in the cluster" single_series!(|f| f.cluster.nodes);
+    Gauge "unreachable_nodes" [] "Nodes that this node cannot reach"
+        single_series!(|f| f.peers.iter().filter(|p| !p.is_reachable).count() as u64);
+    Gauge "peer_reachable" [peer] "1 if this node can reach the peer"
+        series_per_row!(peers, |p| [p.node] p.is_reachable);
+    Gauge "controller_quorum_reachable" [] "1 if this node can reach a majority of the controller quorum"
+        single_series!(|f| f.cluster.has_quorum);
+    Gauge "controller_id" [] "The node id of the active controller, or -1 if this node cannot reach one"
+        single_series!(|f| f.cluster.controller.unwrap_or(-1));
+    Gauge "partitions" [] "Partitions in the cluster" single_series!(|f| f.cluster.partitions);
+    Gauge "leader_partitions" [] "Partitions that this node leads" single_series!(|f| f.cluster.led);
+    Gauge "offline_partitions" [] "Partitions in the cluster whose leader or quorum this node cannot reach"
+        single_series!(|f| f.cluster.degraded.offline);
+    Gauge "under_replicated_partitions" [] "Partitions in the cluster with a replica that is out of sync or unreachable"
+        single_series!(|f| f.cluster.degraded.under_replicated);
+    Gauge "under_min_isr_partitions" [] "Partitions in the cluster with fewer in-sync replicas than min.insync.replicas"
+        single_series!(|f| f.cluster.degraded.below_min_isr);
+    Gauge "peer_out_of_sync_replicas" [peer] "Replicas on the peer that are not in the ISR"
+        series_per_row!(peers, |p| [p.node] p.out_of_sync);
+    Gauge "peer_lag_bytes" [peer] "Bytes that the peer has yet to replicate from the partitions that this node leads, estimated from their mean batch size"
+        series_per_row!(peers, |p| [p.node] p.lag_bytes);
+    Gauge "peer_lag_seconds" [peer] "Replication lag of the peer: the longest time since it last had all committed records of a partition that this node leads"
+        series_per_row!(peers, |p| [p.node] p.lag_seconds);
+    Gauge "peer_repair_yielding" [peer] "1 while this node slows down a repair or reassignment to the peer, to protect the latency of producers"
+        series_per_row!(peers, |p| [p.node] p.is_repair_yielding);
+    Counter "leader_elections_total" [reason] "Leader elections that this node has won, by reason: start, transfer, leader_lost or timeout"
+        series_per_row!(cluster.elections, |e| [e.name] e.count);
+    Gauge "moving_partitions" [reason] "Partitions in the cluster that are being reassigned, by reason: requested, drain, replicas (some are missing) or balance"
+        series_per_row!(cluster.moving, |m| [m.name] m.count);
 
-    Counter "api_requests_total" [api] "Requests of both protocols" Source::Lasting(requests);
-    Counter "api_errors_total" [api, error] "Responses with an error, by their first one" Source::Lasting(errors);
-    Histogram "request_duration_seconds" [api, phase] "Time of requests: total, which is queue, handle and send; hop, flush and replication are parts of a produce's handle"
-        Source::Lasting(durations);
-    Counter "core_busy_seconds_total" [core] "Time in which a core has worked, and not waited or spun"
-        Source::Lasting(busy);
+    Counter "api_requests_total" [api] "Requests received over the Kafka protocol and the native protocol" MetricSource::Lasting(requests);
+    Counter "api_errors_total" [api, error] "Responses with an error, by the first error in each response" MetricSource::Lasting(errors);
+    Histogram "request_duration_seconds" [api, phase] "Request latency by phase. The phase total is the sum of queue, handle and send. For produce requests, handle includes hop, flush and replication"
+        MetricSource::Lasting(durations);
+    Counter "core_busy_seconds_total" [core] "Time that the core has spent working, excluding waiting and spinning"
+        MetricSource::Lasting(busy);
 
-    Histogram "flush_duration_seconds" [] "Time of the journals' flushes, each with its write"
-        Source::Lasting(|f, rows| rows.spread(&[], &f.flushes));
-    Gauge "flush_running_seconds" [] "Age of the oldest flush that has not ended" one!(|f| f.flush_running_seconds);
-    Gauge "background_backlog_bytes" [kind] "Bytes that the disk's background work has left to do: settling, journal_growth, compaction, scrubbing, repair, deletion or cold_read"
-        each!(background, |w| [w.kind] w.backlog_bytes);
-    Counter "background_bytes_total" [kind] "Bytes that this work has read, written or deleted"
-        each!(background, |w| [w.kind] w.done_bytes);
-    Histogram "background_step_seconds" [kind] "Time for which this work held a core before other tasks could run"
-        Source::Lasting(|f, rows| f.background.iter().for_each(|w| rows.spread(&[w.kind], &w.steps)));
-    Gauge "disk_size_bytes" [] "Size of the data directory's file system" one!(|f| f.disk.total_bytes);
-    Gauge "disk_free_bytes" [] "Free space of that file system" one!(|f| f.disk.free_bytes);
-    Gauge "disk_reserve_bytes" [] "Free space below which appends are refused" one!(|f| f.disk.reserve_bytes);
-    Gauge "disk_full_in_seconds" [] "Time until the reserve is reached at the present pace, or +Inf"
-        one!(|f| f.disk.full_in_seconds.map_or(f64::INFINITY, Number::float));
+    Histogram "flush_duration_seconds" [] "Duration of journal flushes, including the write"
+        MetricSource::Lasting(|f, sink| sink.spread(&[], &f.flushes));
+    Gauge "flush_running_seconds" [] "Age of the oldest flush that is still in progress" single_series!(|f| f.flush_running_seconds);
+    Gauge "background_backlog_bytes" [kind] "Bytes that background disk work has yet to process, by kind: settling, journal_growth, compaction, scrubbing, repair, deletion or cold_read"
+        series_per_row!(background, |w| [w.kind] w.backlog_bytes);
+    Counter "background_bytes_total" [kind] "Bytes that background disk work has read, written or deleted"
+        series_per_row!(background, |w| [w.kind] w.done_bytes);
+    Histogram "background_step_seconds" [kind] "Time for which one step of background disk work held a core before other tasks could run"
+        MetricSource::Lasting(|f, sink| f.background.iter().for_each(|w| sink.spread(&[w.kind], &w.steps)));
+    Gauge "disk_size_bytes" [] "Size of the data directory's file system" single_series!(|f| f.disk.total_bytes);
+    Gauge "disk_free_bytes" [] "Free space in the data directory's file system" single_series!(|f| f.disk.free_bytes);
+    Gauge "disk_reserve_bytes" [] "Free space below which appends are refused" single_series!(|f| f.disk.reserve_bytes);
+    Gauge "disk_full_in_seconds" [] "Estimated time until free space falls to the reserve at the current rate, or +Inf if the disk is not filling up"
+        single_series!(|f| f.disk.full_in_seconds.map_or(f64::INFINITY, ToF64::to_f64));
 
-    Counter "topic_in_bytes_total" [topic] "Bytes of batches that producers have written to this node"
-        each!(topics, |t| [t.name] t.traffic.in_bytes);
-    Counter "topic_in_records_total" [topic] "Records in those batches" each!(topics, |t| [t.name] t.traffic.in_records);
-    Counter "topic_in_batches_total" [topic] "Those batches" each!(topics, |t| [t.name] t.traffic.in_batches);
-    Counter "topic_out_bytes_total" [topic] "Bytes of batches that consumers have read from this node"
-        each!(topics, |t| [t.name] t.traffic.out_bytes);
+    Counter "topic_in_bytes_total" [topic] "Bytes of record batches that producers have written to this node"
+        series_per_row!(topics, |t| [t.name] t.traffic.in_bytes);
+    Counter "topic_in_records_total" [topic] "Records that producers have written to this node" series_per_row!(topics, |t| [t.name] t.traffic.in_records);
+    Counter "topic_in_batches_total" [topic] "Record batches that producers have written to this node" series_per_row!(topics, |t| [t.name] t.traffic.in_batches);
+    Counter "topic_out_bytes_total" [topic] "Bytes of record batches that consumers have read from this node"
+        series_per_row!(topics, |t| [t.name] t.traffic.out_bytes);
     Counter "topic_written_bytes_total" [topic] "Bytes that this node's replicas have committed, as leaders or followers"
-        each!(topics, |t| [t.name] t.written_bytes);
-    Gauge "topic_size_bytes" [topic] "Size of this node's replicas" each!(topics, |t| [t.name] t.size_bytes);
-    Gauge "topic_partitions" [topic] "Partitions of a topic in the cluster" each!(topics, |t| [t.name] t.partitions);
-    Gauge "topic_degraded_partitions" [topic, state] "Partitions that are offline, under_replicated or under_min_isr. No series while there is none"
-        Source::Current(degraded);
+        series_per_row!(topics, |t| [t.name] t.written_bytes);
+    Gauge "topic_size_bytes" [topic] "Size of the topic's replicas on this node" series_per_row!(topics, |t| [t.name] t.size_bytes);
+    Gauge "topic_partitions" [topic] "Partitions of the topic in the whole cluster" series_per_row!(topics, |t| [t.name] t.partitions);
+    Gauge "topic_degraded_partitions" [topic, state] "Partitions of the topic by state: offline, under_replicated or under_min_isr. Absent while the count is 0"
+        MetricSource::Current(degraded);
     Counter "hot_partition_in_bytes_total" [topic, partition] "Bytes produced to a partition while it was one of the 20 busiest that this node leads"
-        each!(hot_partitions, |p| [p.topic, p.partition] p.traffic.in_bytes);
-    Counter "hot_partition_busy_seconds_total" [topic, partition] "Its core's time meanwhile, estimated from its share of the core's batches and bytes"
-        Source::Current(partition_time);
+        series_per_row!(hot_partitions, |p| [p.topic, p.partition] p.traffic.in_bytes);
+    Counter "hot_partition_busy_seconds_total" [topic, partition] "Core time spent on a partition while it was one of the 20 busiest that this node leads, estimated from its share of the core's batches and bytes"
+        MetricSource::Current(partition_time);
 
-    Gauge "group_lag_records" [group] "Records that a group has yet to read and commit, of those that exist"
-        each!(groups, |g| [g.id] g.lag_records);
-    Gauge "group_lag_seconds" [group] "Time for which the oldest record has waited that a group has not committed"
-        each!(groups, |g| [g.id] g.lag_seconds);
-    Gauge "group_members" [group] "Members of a group that is no share group" Source::Current(members);
-    Gauge "group_lag_info" [group, topic] "Always 1. Names the topic in which a group lags most" Source::Current(worst);
+    Gauge "group_lag_records" [group] "Records that the group has yet to consume and commit, excluding deleted records"
+        series_per_row!(groups, |g| [g.id] g.lag_records);
+    Gauge "group_lag_seconds" [group] "Age of the oldest record that the group has not committed"
+        series_per_row!(groups, |g| [g.id] g.lag_seconds);
+    Gauge "group_members" [group] "Members of the group. Absent for share groups" MetricSource::Current(members);
+    Gauge "group_lag_info" [group, topic] "Always 1. The label topic identifies the topic in which the group lags most" MetricSource::Current(worst);
 
-    Gauge "mirror_state" [topic, role, state] "Always 1. The worst state of the mirrored partitions that this node leads: idle, running, waiting, silent, stopped or stranded"
-        Source::Current(mirror_states);
-    Gauge "mirror_lag_records" [topic] "Offsets of those partitions that have yet to be mirrored, in either direction. No series unless all are running"
-        Source::Current(|f, rows| mirrors(f, rows, |m| m.lag_records));
-    Gauge "mirror_lag_seconds" [topic] "Time since the mirror process first saw the oldest of these offsets"
-        Source::Current(|f, rows| mirrors(f, rows, |m| m.lag_seconds));
-    Gauge "mirror_skipped_offsets" [topic] "Offsets that the source has deleted before the present mirror process could read them"
-        Source::Current(|f, rows| mirrors(f, rows, |m| Some(m.skipped_offsets)));
+    Gauge "mirror_state" [topic, role, state] "Always 1. The label state is the worst state among the topic's mirrored partitions that this node leads: idle, running, waiting, silent, stopped or stranded"
+        MetricSource::Current(mirror_states);
+    Gauge "mirror_lag_records" [topic] "Offsets that have yet to be mirrored, in either direction, in the partitions that this node leads. Absent unless all these partitions are in the state running"
+        MetricSource::Current(|f, sink| mirrors(f, sink, |m| m.lag_records));
+    Gauge "mirror_lag_seconds" [topic] "Time since the mirror process first saw the oldest offset that has yet to be mirrored"
+        MetricSource::Current(|f, sink| mirrors(f, sink, |m| m.lag_seconds));
+    Gauge "mirror_skipped_offsets" [topic] "Offsets that the source deleted before the current mirror process could read them"
+        MetricSource::Current(|f, sink| mirrors(f, sink, |m| Some(m.skipped_offsets)));
 
-    Counter "client_requests_total" [principal, client_id] "Requests of a client"
-        each!(clients, |c| [c.principal, c.client_id] c.requests);
-    Counter "client_received_bytes_total" [principal, client_id] "Bytes of its requests"
-        each!(clients, |c| [c.principal, c.client_id] c.received_bytes);
-    Counter "client_sent_bytes_total" [principal, client_id] "Bytes of its responses"
-        each!(clients, |c| [c.principal, c.client_id] c.sent_bytes);
-    Counter "client_produce_requests_total" [principal, client_id] "Its produce requests"
-        each!(clients, |c| [c.principal, c.client_id] c.produce_requests);
-    Counter "client_produce_bytes_total" [principal, client_id] "Bytes of its produce requests"
-        each!(clients, |c| [c.principal, c.client_id] c.produce_bytes);
-    Counter "client_busy_seconds_total" [principal, client_id] "Time in which the cores of its connections have worked on its requests"
-        each!(clients, |c| [c.principal, c.client_id] c.busy_seconds);
-    Gauge "client_connections" [principal, client_id] "Its open connections"
-        each!(clients, |c| [c.principal, c.client_id] c.connections);
+    Counter "client_requests_total" [principal, client_id] "Requests received from the client"
+        series_per_row!(clients, |c| [c.principal, c.client_id] c.requests);
+    Counter "client_received_bytes_total" [principal, client_id] "Bytes of requests received from the client"
+        series_per_row!(clients, |c| [c.principal, c.client_id] c.received_bytes);
+    Counter "client_sent_bytes_total" [principal, client_id] "Bytes of responses sent to the client"
+        series_per_row!(clients, |c| [c.principal, c.client_id] c.sent_bytes);
+    Counter "client_produce_requests_total" [principal, client_id] "Produce requests received from the client"
+        series_per_row!(clients, |c| [c.principal, c.client_id] c.produce_requests);
+    Counter "client_produce_bytes_total" [principal, client_id] "Bytes of produce requests received from the client"
+        series_per_row!(clients, |c| [c.principal, c.client_id] c.produce_bytes);
+    Counter "client_busy_seconds_total" [principal, client_id] "Time spent on the client's requests by the cores that serve its connections"
+        series_per_row!(clients, |c| [c.principal, c.client_id] c.busy_seconds);
+    Gauge "client_connections" [principal, client_id] "Open connections from the client to this node"
+        series_per_row!(clients, |c| [c.principal, c.client_id] c.connections);
 
-    Gauge "certificate_expiry_timestamp_seconds" [certificate] "When a certificate expires, in seconds since 1970"
-        Source::Tally(&tallies::CERTIFICATE_EXPIRY);
-    Gauge "certificate_lifetime_seconds" [certificate] "Time for which the certificate of the node or of a listener was issued"
-        Source::Tally(&tallies::CERTIFICATE_LIFETIME);
-    Counter "tls_handshakes_failed_total" [listener] "TLS handshakes that failed" Source::Tally(&tallies::HANDSHAKES_FAILED);
-    Counter "logins_failed_total" [mechanism] "Logins that were refused" Source::Tally(&tallies::LOGINS_FAILED);
-    Counter "requests_denied_total" [operation] "Operations that no ACL has allowed" Source::Tally(&tallies::REQUESTS_DENIED);
+    Gauge "certificate_expiry_timestamp_seconds" [certificate] "Expiry time of the certificate, in seconds since 1970"
+        MetricSource::Tally(&tallies::CERTIFICATE_EXPIRY);
+    Gauge "certificate_lifetime_seconds" [certificate] "Total validity period of the node's or a listener's certificate"
+        MetricSource::Tally(&tallies::CERTIFICATE_LIFETIME);
+    Counter "tls_handshakes_failed_total" [listener] "TLS handshakes that failed" MetricSource::Tally(&tallies::HANDSHAKES_FAILED);
+    Counter "logins_failed_total" [mechanism] "Logins that were refused" MetricSource::Tally(&tallies::LOGINS_FAILED);
+    Counter "requests_denied_total" [operation] "Operations that were denied because the ACLs do not allow them" MetricSource::Tally(&tallies::REQUESTS_DENIED);
     Counter "audit_lines_dropped_total" [] "Lines of the audit log that were not written"
-        Source::Tally(&tallies::AUDIT_LINES_DROPPED);
-    Counter "connections_limited_total" [limit] "Connections that were closed at a limit, by its setting or quota"
-        Source::Tally(&tallies::CONNECTIONS_LIMITED);
-    Counter "throttled_seconds_total" [quota] "Time for which quotas have held clients back"
-        Source::Tally(&tallies::THROTTLED_SECONDS);
+        MetricSource::Tally(&tallies::AUDIT_LINES_DROPPED);
+    Counter "connections_limited_total" [limit] "Connections that were closed because a limit was reached, by the name of the setting or quota"
+        MetricSource::Tally(&tallies::CONNECTIONS_LIMITED);
+    Counter "throttled_seconds_total" [quota] "Time for which clients were throttled by quotas"
+        MetricSource::Tally(&tallies::THROTTLED_SECONDS);
 }
 
-fn requests(figures: &Figures, rows: &mut dyn Rows) {
-    for request in &figures.requests {
-        rows.put(&[&request.api], request.count.float());
+fn requests/*>collect_request_counts*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for request in &metrics.requests {
+        sink.add_value(&[&request.api], request.count.to_f64());
     }
 }
 
-fn errors(figures: &Figures, rows: &mut dyn Rows) {
-    for request in &figures.requests {
+/// Emits the number of error responses by API and error.
+fn errors/*>collect_error_counts*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for request in &metrics.requests {
         for error in &request.errors {
-            rows.put(&[&request.api, &error.name], error.count.float());
+            sink.add_value(&[&request.api, &error.name], error.count.to_f64());
         }
     }
 }
 
-fn durations(figures: &Figures, rows: &mut dyn Rows) {
-    for request in &figures.requests {
+/// Emits a latency histogram for each API and phase.
+fn durations/*>collect_request_durations*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for request in &metrics.requests {
         for (phase, latencies) in &request.phases {
-            rows.spread(&[&request.api, phase.name()], latencies);
+            sink.spread(&[&request.api, phase.name()], latencies);
         }
     }
 }
 
-fn busy(figures: &Figures, rows: &mut dyn Rows) {
-    for core in &figures.cores {
-        rows.put(&[&core.core.to_string()], core.busy * figures.seconds);
+fn busy/*>collect_core_busy_seconds*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for core in &metrics.cores {
+        sink.add_value(&[&core.core.to_string()], core.busy * metrics.seconds);
     }
 }
 
-fn degraded(figures: &Figures, rows: &mut dyn Rows) {
-    for topic in &figures.topics {
+/// Emits each topic's number of partitions in each degraded state, unless it is 0.
+fn degraded/*>collect_degraded_partitions*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for topic in &metrics.topics {
         let Degraded {
             offline,
             under_replicated,
@@ -288,63 +305,69 @@ fn degraded(figures: &Figures, rows: &mut dyn Rows) {
             ("under_min_isr", below_min_isr),
         ];
         for (state, count) in states.into_iter().filter(|(_, count)| *count > 0) {
-            rows.put(&[&topic.name, state], count.float());
+            sink.add_value(&[&topic.name, state], count.to_f64());
         }
     }
 }
 
-fn partition_time(figures: &Figures, rows: &mut dyn Rows) {
-    for hot in &figures.hot_partitions {
-        let core = figures.cores.iter().find(|core| core.core == hot.core);
-        let seconds = core.map_or(0.0, |core| core.busy * figures.seconds * hot.core_share);
-        rows.put(&[&hot.topic, &hot.partition.to_string()], seconds);
+/// Emits the estimated core time of each hot partition.
+fn partition_time/*>collect_partition_busy_seconds*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for hot in &metrics.hot_partitions {
+        let core = metrics.cores.iter().find(|core| core.core == hot.core);
+        let seconds = core.map_or(0.0, |core| core.busy * metrics.seconds * hot.core_share);
+        sink.add_value(&[&hot.topic, &hot.partition.to_string()], seconds);
     }
 }
 
-fn members(figures: &Figures, rows: &mut dyn Rows) {
-    for group in &figures.groups {
+/// Emits the member count of each group, except for share groups.
+fn members/*>collect_group_members*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for group in &metrics.groups {
         if let Some(members) = group.members {
-            rows.put(&[&group.id], members.float());
+            sink.add_value(&[&group.id], members.to_f64());
         }
     }
 }
 
-fn worst(figures: &Figures, rows: &mut dyn Rows) {
-    for group in &figures.groups {
+/// Emits a series per group that names the topic in which it lags most.
+fn worst/*>collect_group_lag_topics*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for group in &metrics.groups {
         if let Some(topic) = &group.topic {
-            rows.put(&[&group.id, topic], 1.0);
+            sink.add_value(&[&group.id, topic], 1.0);
         }
     }
 }
 
-fn mirror_states(figures: &Figures, rows: &mut dyn Rows) {
-    for mirror in figures.mirrors.iter().take(NAMED_MAX) {
-        rows.put(&[&mirror.topic, &mirror.role, mirror.state.name()], 1.0);
+fn mirror_states/*>collect_mirror_states*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    for mirror in metrics.mirrors.iter().take(NAMED_MAX) {
+        sink.add_value(&[&mirror.topic, &mirror.role, mirror.state.name()], 1.0);
     }
 }
 
-fn mirrors(figures: &Figures, rows: &mut dyn Rows, value: fn(&Mirror) -> Option<u64>) {
-    for mirror in figures.mirrors.iter().take(NAMED_MAX) {
+/// Emits the result of `value` for each mirrored topic, unless it is `None`.
+fn mirrors/*>collect_mirror_values*/(metrics: &Figures, sink: &mut dyn SeriesSink, value: fn(&Mirror) -> Option<u64>) {
+    for mirror in metrics.mirrors.iter().take(NAMED_MAX) {
         if let Some(value) = value(mirror) {
-            rows.put(&[&mirror.topic], value.float());
+            sink.add_value(&[&mirror.topic], value.to_f64());
         }
     }
 }
 
-fn hints(figures: &Figures, rows: &mut dyn Rows) {
-    if !figures.cluster.has_quorum {
-        rows.put(&[Hint::QUORUM_LOST], 1.0);
+/// Emits a series of `corelog_hint` for each active hint.
+fn hints/*>collect_hints*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+    // Outages have no rule, so they are not in the list of hints.
+    if !metrics.cluster.has_quorum {
+        sink.add_value(&[Hint::QUORUM_LOST], 1.0);
     }
-    for peer in figures.peers.iter().filter(|peer| !peer.is_reachable) {
-        rows.put(&[Hint::NODE_DOWN, &peer.node.to_string()], 1.0);
+    for peer in metrics.peers.iter().filter(|peer| !peer.is_reachable) {
+        sink.add_value(&[Hint::NODE_DOWN, &peer.node.to_string()], 1.0);
     }
-    for hint in &figures.hints {
+    for hint in &metrics.hints {
         let core = hint.core.map(|core| core.to_string());
         let partition = hint.partition.map(|index| index.to_string());
-        let culprit = [&core, &hint.topic, &partition, &hint.group, &hint.client];
-        // Prometheus takes an empty label as none.
+        let cause_labels = [&core, &hint.topic, &partition, &hint.group, &hint.client];
+        // Prometheus treats an empty label as absent. The second label is `peer`.
         let mut labels = vec![hint.kind.as_str(), ""];
-        labels.extend(culprit.map(|label| label.as_deref().unwrap_or_default()));
-        rows.put(&labels, 1.0);
+        labels.extend(cause_labels.map(|label| label.as_deref().unwrap_or_default()));
+        sink.add_value(&labels, 1.0);
     }
 }

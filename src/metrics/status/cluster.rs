@@ -1,4 +1,4 @@
-//! The whole cluster, as one node sees it.
+//! The status of the whole cluster, as one node sees it.
 
 use crate::SlowProduce;
 use serde::{Deserialize, Serialize};
@@ -8,38 +8,46 @@ use crate::mirror::Mirror;
 use crate::recent::{Client, Group, Phases, RecentFigures, Timing};
 use crate::troubles::Hint;
 
-/// So many topics, groups, clients, moves and mirrors are listed at most.
-const LISTED_MAX: usize = 1_000;
+/// The maximum length of each list of topics, groups, clients, reassignments and mirrors that a
+/// viewer gets.
+const LISTED_MAX/*>LIST_ITEMS_MAX*/: usize = 1_000;
 
-/// How much of a status is asked for. The numbers are on the wire.
+/// The level of detail that a client requests for the cluster's status. The discriminants are part
+/// of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Detail {
+pub enum Detail/*>StatusDetail*/ {
+    /// The hints alone.
     Hints = 1,
-    /// All but the findings, which take a round through every core of every node.
-    Figures = 2,
+    /// Everything except the findings, which need a request to every core of every node.
+    Figures/*>Metrics*/ = 2,
+    /// Hints, metrics and the findings of the health check.
     Everything = 3,
 }
 
-/// Something that a viewer may or may not describe.
+/// A topic or group whose name appears in a status only if the viewer may describe it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Resource<'a> {
+pub enum Resource/*>StatusResource*/<'a> {
     Topic(&'a str),
     Group(&'a str),
 }
 
+/// The health, load and hints of the whole cluster, as the status page and `corelog top` show them.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Status {
-    /// By the clock of the node that answers.
+pub struct Status/*>ClusterOverview*/ {
+    /// The current time on the responding node, in milliseconds since 1970.
     pub now_ms: i64,
+    /// The id of the node that built this status.
     pub answered_by: i32,
     pub cluster_id: Option<String>,
-    /// Until then, nodes don't tell each other their figures.
+    /// Whether the cluster's upgrade is finalized. Until it is, nodes don't exchange their metrics.
     pub is_upgrade_finalized: bool,
     pub partitions: u32,
+    /// The number of offline partitions.
     pub offline: u32,
+    /// The number of under-replicated partitions.
     pub under_replicated: u32,
-    /// The worst first.
+    /// The active hints of all nodes, most urgent first.
     pub hints: Vec<Hint>,
     /// The problems and warnings of `corelog cluster health`.
     pub findings: Vec<Finding>,
@@ -47,96 +55,117 @@ pub struct Status {
     pub in_bytes_per_second: u64,
     pub in_records_per_second: u64,
     pub out_bytes_per_second: u64,
-    /// Of the node with the highest 99th percentile, which is `slowest_node`. So are the phases.
+    /// The produce latency on `slowest_node`.
     pub produce: Timing,
+    /// The latency of each produce phase on `slowest_node`.
     pub phases: Phases,
+    /// The node with the highest 99th percentile of produce latency.
     pub slowest_node: Option<i32>,
-    /// Of all nodes, the slowest first.
+    /// The slowest recent produce requests of all nodes, slowest first.
     pub slowest_produces: Vec<SlowProduce>,
-    /// One per [`crate::POINT_SECONDS`], the oldest first.
+    /// The cluster's throughput and latency, with one point per [`crate::POINT_SECONDS`], oldest
+    /// first.
     pub history: Vec<Point>,
-    /// The busiest first. The counts include those that are not listed.
+    /// The topics, busiest first, with internal topics at the end.
     pub topics: Vec<Topic>,
+    /// The number of topics that the viewer may describe, including those truncated from `topics`.
     pub topic_count: usize,
-    /// The largest lag first.
+    /// The consumer groups, largest lag first.
     pub groups: Vec<Group>,
+    /// The number of groups before `groups` was truncated.
     pub group_count: usize,
-    /// The most costly first.
+    /// The clients, highest load first.
     pub clients: Vec<Client>,
+    /// The partition reassignments in progress.
     pub moves: Vec<Move>,
+    /// The number of reassignments before `moves` was truncated.
     pub move_count: usize,
-    /// The worst first.
+    /// The mirrored topics, worst state first.
     pub mirrors: Vec<Mirror>,
+    /// The number of mirrored topics before `mirrors` was truncated.
     pub mirror_count: usize,
 }
 
+/// One node's entry in the cluster's status.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Node {
+pub struct Node/*>NodeOverview*/ {
     pub id: i32,
     pub address: String,
     pub rack: Option<String>,
-    /// Of the controller quorum.
+    /// Whether the node is a voter of the controller quorum.
     pub is_voter: bool,
     pub is_draining: bool,
     pub is_reachable: bool,
-    /// Since when it is reachable, or not.
+    /// The time at which `is_reachable` last changed, in milliseconds since 1970.
     pub since_ms: Option<i64>,
+    /// The number of partitions that the node leads.
     pub leads: u32,
+    /// The number of replicas on the node.
     pub replicas: u32,
     pub version: Option<String>,
     pub up_seconds: Option<u64>,
-    /// None if it has not told them just now. Its topics, groups and clients are in the cluster's lists.
+    /// The node's metrics, or `None` without a recent report. Their lists of topics, groups,
+    /// clients and mirrors are empty, because these are merged into the cluster's lists.
     pub figures: Option<RecentFigures>,
 }
 
+/// One topic's entry in the cluster's status, with its traffic summed over all nodes.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Topic {
+pub struct Topic/*>TopicOverview*/ {
     pub name: String,
     pub is_internal: bool,
     pub partitions: u32,
+    /// The replication factor.
     pub replicas: usize,
     pub in_bytes_per_second: u64,
     pub in_records_per_second: u64,
     pub out_bytes_per_second: u64,
-    /// Of all replicas on the nodes that have told their figures.
+    /// The total size of the topic's replicas on the nodes that have reported recently.
     pub size_bytes: u64,
 }
 
-/// A problem or a warning.
+/// A problem or a warning from the cluster's health check.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Finding {
+pub struct Finding/*>StatusFinding*/ {
     pub kind: String,
+    /// Whether the finding makes the cluster unhealthy. Otherwise it is a warning.
     pub is_problem: bool,
     pub node: Option<i32>,
-    /// The first partition that it is about.
+    /// The topic and index of the first affected partition.
     pub partition: Option<(String, i32)>,
+    /// The number of affected partitions.
     pub partition_count: u32,
     pub message: String,
+    /// The command that is suggested to the operator.
     pub command: Option<String>,
 }
 
 /// A partition that is being reassigned.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Move {
+pub struct Move/*>ReassignmentOverview*/ {
     pub topic: String,
     pub partition: i32,
+    /// The node ids of the replicas before the reassignment.
     pub from: Vec<i32>,
+    /// The node ids of the target replicas.
     pub to: Vec<i32>,
     pub reason: String,
 }
 
 impl Finding {
-    const PENDING: &str = "findings_pending";
+    /// The kind of the placeholder that [`Self::pending`] returns.
+    const PENDING/*>PENDING_KIND*/: &str = "findings_pending";
 
-    /// Stands for the findings while they are awaited. An empty list would say that there are none.
+    /// Returns a placeholder for findings that have not arrived yet. An empty list would mean that
+    /// there are none.
     pub fn pending() -> Self {
         Self {
             kind: Self::PENDING.to_owned(),
-            message: "not all nodes have said yet whether they have problems".to_owned(),
+            message: "some nodes have not reported their health yet".to_owned(),
             command: Some("corelog cluster health".to_owned()),
             ..Self::default()
         }
@@ -144,8 +173,9 @@ impl Finding {
 }
 
 impl Detail {
-    /// None for 0. A later client may ask for more than there is.
-    pub fn of_number(number: i8) -> Option<Self> {
+    /// Decodes a level of detail. Returns `None` for 0 or less. Unknown higher levels, which a
+    /// later client may request, mean everything.
+    pub fn of_number/*>from_wire*/(number: i8) -> Option<Self> {
         match number {
             ..=0 => None,
             1 => Some(Self::Hints),
@@ -156,9 +186,10 @@ impl Detail {
 }
 
 impl Status {
-    /// What one viewer gets: no name of a topic or group that `may_describe` refuses, and lists of a bounded length.
-    pub fn shown(&self, detail: Detail, may_describe: &dyn Fn(Resource<'_>) -> bool) -> Self {
-        let topic = |name: &str| may_describe(Resource::Topic(name));
+    /// Returns the status that one viewer may see: without the names of topics and groups that
+    /// `may_describe` refuses, and with lists of bounded length.
+    pub fn shown/*>for_viewer*/(&self, detail: Detail, may_describe: &dyn Fn(Resource<'_>) -> bool) -> Self {
+        let may_see_topic = |name: &str| may_describe(Resource::Topic(name));
         let hints = self.hints.iter();
         let hints = hints.filter_map(|hint| shown_hint(hint.clone(), may_describe));
         if detail == Detail::Hints {
@@ -169,52 +200,56 @@ impl Status {
                 ..Self::default()
             };
         }
-        let mut shown = self.clone();
-        shown.hints = hints.collect();
-        shown.topics.retain(|listed| topic(&listed.name));
-        shown.mirrors.retain(|listed| topic(&listed.topic));
-        shown.moves.retain(|listed| topic(&listed.topic));
-        shown
+        let mut visible = self.clone();
+        visible.hints = hints.collect();
+        visible.topics.retain(|listed| may_see_topic(&listed.name));
+        visible.mirrors.retain(|listed| may_see_topic(&listed.topic));
+        visible.moves.retain(|listed| may_see_topic(&listed.topic));
+        visible
             .groups
             .retain(|group| may_describe(Resource::Group(&group.id)));
-        for group in &mut shown.groups {
-            group.topic.take_if(|name| !topic(name));
+        for group in &mut visible.groups {
+            group.topic.take_if(|name| !may_see_topic(name));
         }
-        let figures = shown.nodes.iter_mut().flat_map(|node| &mut node.figures);
-        for core in figures.flat_map(|figures| &mut figures.cores) {
-            core.busiest.take_if(|busiest| !topic(&busiest.topic));
+        let metrics = visible.nodes.iter_mut().flat_map(|node| &mut node.figures);
+        for core in metrics.flat_map(|metrics| &mut metrics.cores) {
+            core.busiest.take_if(|busiest| !may_see_topic(&busiest.topic));
         }
-        for finding in &mut shown.findings {
+        for finding in &mut visible.findings {
             if finding
                 .partition
-                .take_if(|(name, _)| !topic(name))
+                .take_if(|(name, _)| !may_see_topic(name))
                 .is_some()
             {
+                // The message and the command may contain the topic's name.
                 finding.message = format!("{} in a topic that you may not describe", finding.kind);
                 finding.command = None;
             }
         }
-        shown.topic_count = shown.topics.len();
-        shown.group_count = shown.groups.len();
-        shown.move_count = shown.moves.len();
-        shown.mirror_count = shown.mirrors.len();
-        shown.mirrors.truncate(LISTED_MAX);
-        shown.topics.truncate(LISTED_MAX);
-        shown.groups.truncate(LISTED_MAX);
-        shown.clients.truncate(LISTED_MAX);
-        shown.moves.truncate(LISTED_MAX);
-        shown
+        // Count after filtering, so that the counts reveal nothing about hidden resources.
+        visible.topic_count = visible.topics.len();
+        visible.group_count = visible.groups.len();
+        visible.move_count = visible.moves.len();
+        visible.mirror_count = visible.mirrors.len();
+        visible.mirrors.truncate(LISTED_MAX);
+        visible.topics.truncate(LISTED_MAX);
+        visible.groups.truncate(LISTED_MAX);
+        visible.clients.truncate(LISTED_MAX);
+        visible.moves.truncate(LISTED_MAX);
+        visible
     }
 
-    /// By the rule of `corelog cluster health`. Hints don't count.
+    /// Returns whether the cluster is healthy by the rule of `corelog cluster health`. Hints don't
+    /// count.
     pub fn is_healthy(&self) -> bool {
-        (self.offline, self.under_replicated) == (0, 0)
+        self.offline == 0 && self.under_replicated == 0
             && self.nodes.iter().all(|node| node.is_reachable)
             && self.findings.iter().all(|finding| !finding.is_problem)
     }
 
-    /// For people. The status page says the same.
-    pub fn verdict(&self) -> &'static str {
+    /// Returns `healthy`, `not healthy`, or `not known` while findings are pending. The status page
+    /// uses the same words.
+    pub fn verdict/*>health_label*/(&self) -> &'static str {
         let is_pending = self.findings.iter().any(|f| f.kind == Finding::PENDING);
         match (self.is_healthy(), is_pending) {
             (false, _) => "not healthy",
@@ -227,18 +262,23 @@ impl Status {
         serde_json::to_string(self).expect("a status has only strings as keys")
     }
 
+    /// Parses a status from JSON.
+    ///
     /// # Errors
-    /// What is wrong with the text.
+    /// The parser's message, if `text` is not a valid status.
     pub fn from_json(text: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(text).map_err(|error| error.to_string())
     }
 }
 
-fn shown_hint(mut hint: Hint, may_describe: &dyn Fn(Resource<'_>) -> bool) -> Option<Hint> {
+/// Removes the topic from a hint if the viewer may not describe it. Returns `None` if the hint then
+/// has no message, or if the viewer may not describe its group.
+fn shown_hint/*>redact_hint*/(mut hint: Hint, may_describe: &dyn Fn(Resource<'_>) -> bool) -> Option<Hint> {
     let without_topic = hint.without_topic.take();
     let is_hidden = |name: &mut String| !may_describe(Resource::Topic(name));
     if hint.topic.take_if(is_hidden).is_some() {
-        (hint.message, hint.partition) = (without_topic?, None);
+        hint.message = without_topic?;
+        hint.partition = None;
     }
     let group = hint.group.as_deref();
     let may_see = group.is_none_or(|group| may_describe(Resource::Group(group)));

@@ -1,4 +1,4 @@
-//! One node's last hour, and the hints that follow from it.
+//! The last hour of one node's metrics, and the hints that are derived from it.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -9,27 +9,32 @@ use crate::recent::RecentFigures;
 use crate::troubles::rules::Evidence;
 use crate::troubles::{Backlogs, Flushes, Hint, HintChange, Hints, Lags, Space, TROUBLES};
 
-/// Between two points of the history.
-pub const POINT_SECONDS: u64 = 10;
-/// An hour.
-pub(crate) const POINTS_MAX: usize = 360;
-/// So many hints of one kind are logged and have a series, the worst first. A report has fewer, because people read it.
+/// The time between two points of the history.
+pub const POINT_SECONDS/*>HISTORY_STEP_SECONDS*/: u64 = 10;
+/// The number of points in the history, which covers one hour.
+pub(crate) const POINTS_MAX/*>HISTORY_POINTS_MAX*/: usize = 360;
+/// The number of hints of one kind that are logged and get a Prometheus series. The worst are kept.
 const HINTS_PER_KIND_MAX: usize = 100;
-const REPORTED_PER_KIND_MAX: usize = 10;
-const CLIENTS_MAX: usize = 20;
+/// The number of hints of one kind in a report. It is low because people read them.
+const REPORTED_PER_KIND_MAX/*>REPORTED_HINTS_PER_KIND_MAX*/: usize = 10;
+/// The number of clients in a report. Those with the highest load are kept.
+const CLIENTS_MAX/*>REPORTED_CLIENTS_MAX*/: usize = 20;
 
-/// Its memory is bounded by the size of the figures that it is given.
+/// Keeps the last hour of a node's metrics, and evaluates the hint rules against it. Its memory is
+/// bounded by the size of the metrics that it receives.
 #[derive(Default)]
-pub(crate) struct History {
+pub(crate) struct History/*>NodeHistory*/ {
     node: i32,
-    /// The size of the cluster.
-    nodes: usize,
-    /// Of the latest figures, counted from the node's start.
-    second: u64,
+    /// The number of nodes in the cluster.
+    nodes/*>node_count*/: usize,
+    /// The time of the latest metrics, counted from the node's start.
+    second/*>latest_second*/: u64,
     latest: RecentFigures,
+    /// The node's throughput and latency over the last hour, oldest first.
     points: VecDeque<Point>,
-    /// The number of the last point that was taken.
-    sampled: Option<u64>,
+    /// The number of the last sampled point, counted in steps of [`POINT_SECONDS`] from the node's
+    /// start.
+    sampled/*>last_point_number*/: Option<u64>,
     flushes: Flushes,
     space: Space,
     lags: Lags,
@@ -45,63 +50,70 @@ impl History {
         }
     }
 
-    /// Whether a quorum can hide this node's troubles depends on the size of the cluster.
-    pub(crate) fn set_node_count(&mut self, nodes: usize) {
-        self.nodes = nodes;
+    /// Sets the size of the cluster, which decides whether other replicas can hide this node's slow
+    /// disk from producers.
+    pub(crate) fn set_node_count(&mut self, node_count: usize) {
+        self.nodes = node_count;
     }
 
-    /// Takes the background work of one second, which is not part of a report.
+    /// Records the backlogs of background work in one second. They are not part of a report.
     pub(crate) fn observe_background(&mut self, second: u64, background: &[BackgroundFigures]) {
         self.backlogs.observe(second, background);
     }
 
-    /// Takes the figures of about each second, and says which hints have begun or ended. `second` counts from the node's
-    /// start. `wall_ms` is only shown to people.
+    /// Records the latest metrics, evaluates the rules, and returns the hints that have begun or
+    /// ended. Call it about once per second.
+    ///
+    /// `second` counts from the node's start. `wall_ms` is used only for display.
     pub(crate) fn observe(
         &mut self,
         second: u64,
         wall_ms: i64,
-        mut figures: RecentFigures,
+        mut metrics: RecentFigures,
     ) -> Vec<HintChange> {
+        // The trackers subtract earlier times from this one, so it must not go back.
         let second = second.max(self.second);
-        self.sample(second, &figures);
-        let forecast = self.space.forecast(second, &figures);
-        figures.disk.full_in_seconds = forecast.full_in_seconds;
-        figures.usual_flush_us = self.flushes.usual_us();
-        self.lags.observe(second, &mut figures.groups);
-        figures.groups.sort_by_key(|g| Reverse(g.lag_records));
-        figures.clients.sort_by_key(|c| Reverse(c.cost()));
+        self.sample(second, &metrics);
+        let forecast = self.space.forecast(second, &metrics);
+        metrics.disk.full_in_seconds = forecast.full_in_seconds;
+        metrics.usual_flush_us = self.flushes.usual_us();
+        self.lags.observe(second, &mut metrics.groups);
+        // Sort before the rules run, so that the limit per kind keeps the worst hints.
+        metrics.groups.sort_by_key(|g| Reverse(g.lag_records));
+        metrics.clients.sort_by_key(|c| Reverse(c.cost()));
 
-        let seen = Evidence {
+        let input = Evidence {
             node: self.node,
             nodes: self.nodes,
-            figures: &figures,
+            figures: &metrics,
             forecast: &forecast,
             lags: &self.lags,
             backlogs: &self.backlogs,
         };
-        let rules = TROUBLES.iter().filter_map(|trouble| trouble.rule);
-        let found = rules.flat_map(|rule| rule(seen).into_iter().take(HINTS_PER_KIND_MAX));
-        let changes = self.hints.update(found.collect(), second, wall_ms);
+        let rules = TROUBLES.iter().filter_map(|problem| problem.rule);
+        let detected = rules.flat_map(|rule| rule(input).into_iter().take(HINTS_PER_KIND_MAX));
+        let changes = self.hints.update(detected.collect(), second, wall_ms);
 
-        figures.topics.sort_by_key(|topic| {
+        metrics.topics.sort_by_key(|topic| {
             let rate = topic.in_bytes_per_second + topic.out_bytes_per_second;
             Reverse((rate, topic.size_bytes))
         });
-        figures.clients.truncate(CLIENTS_MAX);
-        (self.second, self.latest) = (second, figures);
+        metrics.clients.truncate(CLIENTS_MAX);
+        self.second = second;
+        self.latest = metrics;
         changes
     }
 
-    pub(crate) fn hints(&self) -> impl Iterator<Item = &Hint> {
+    pub(crate) fn hints/*>active_hints*/(&self) -> impl Iterator<Item = &Hint> {
         self.hints.shown()
     }
 
+    /// Builds the node's report from its latest metrics, history and active hints.
     pub(crate) fn report(&self) -> Report {
-        let kinds = TROUBLES.iter().filter_map(|trouble| trouble.hint);
+        let kinds = TROUBLES.iter().filter_map(|problem| problem.hint);
         let hints = kinds.flat_map(|kind| {
-            let all = self.hints().filter(move |hint| hint.kind == kind);
-            all.take(REPORTED_PER_KIND_MAX)
+            let of_kind = self.hints().filter(move |hint| hint.kind == kind);
+            of_kind.take(REPORTED_PER_KIND_MAX)
         });
         Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -112,19 +124,20 @@ impl History {
         }
     }
 
-    /// Takes a sample of everything if one is due. A process that stood still has done nothing meanwhile.
-    fn sample(&mut self, second: u64, figures: &RecentFigures) {
+    /// Adds a point to the history and samples the disk, once per [`POINT_SECONDS`]. Points that a
+    /// stalled process has missed are filled with zeros.
+    fn sample/*>sample_if_due*/(&mut self, second: u64, metrics: &RecentFigures) {
         let number = second / POINT_SECONDS;
         let missed = match self.sampled.replace(number) {
-            Some(before) if before == number => return,
-            Some(before) => number - before - 1,
+            Some(previous) if previous == number => return,
+            Some(previous) => number - previous - 1,
             None => 0,
         };
         let gap = (0..missed).take(POINTS_MAX).map(|_| Point::default());
-        self.points.extend(gap.chain([Point::of(figures)]));
+        self.points.extend(gap.chain([Point::of(metrics)]));
         self.points
             .drain(..self.points.len().saturating_sub(POINTS_MAX));
-        self.flushes.sample(figures.flush);
-        self.space.sample(second, figures);
+        self.flushes.sample(metrics.flush);
+        self.space.sample(second, metrics);
     }
 }

@@ -1,4 +1,4 @@
-//! Each hint is provoked, and each stays silent in the situations that only look alike.
+//! Tests that each hint appears when it should, and not in situations that only look similar.
 
 use std::ops::Range;
 
@@ -8,8 +8,9 @@ use crate::*;
 
 const GB: u64 = 1_000_000_000;
 const MB: u64 = 1_000_000;
-/// Figures cover the last ten seconds, so a hint has fifty more to appear within a minute.
-const IN_TIME: u64 = 50;
+/// The time that a hint may take to appear. Metrics cover the last ten seconds, which leaves fifty
+/// of a minute.
+const IN_TIME/*>HINT_DEADLINE_SECONDS*/: u64 = 50;
 
 fn timing(count: u64, p50_us: u64) -> Timing {
     let p99_us = p50_us * 2;
@@ -28,7 +29,7 @@ fn topic(name: &str, size_bytes: u64) -> TopicLoad {
     }
 }
 
-fn well() -> RecentFigures {
+fn well/*>healthy_metrics*/() -> RecentFigures {
     RecentFigures {
         cores: vec![Core::default(); 4],
         flush: timing(1_000, 400),
@@ -42,15 +43,16 @@ fn well() -> RecentFigures {
     }
 }
 
-/// Node 3 of three, which has been well for the first minute.
-fn node() -> History {
+/// Returns the history of node 3 of three, which has been healthy for its first minute.
+fn node/*>healthy_node*/() -> History {
     let mut history = History::new(3);
     history.set_node_count(3);
     assert_eq!(run(&mut history, 0..60, |_, _| {}), [""; 0]);
     history
 }
 
-/// The lines of the log. `change` gets the seconds since the range began.
+/// Feeds `history` the metrics of each second in `span`, and returns the lines to log. `change`
+/// modifies healthy metrics, and gets the seconds since the span began.
 fn run(
     history: &mut History,
     span: Range<u64>,
@@ -58,9 +60,9 @@ fn run(
 ) -> Vec<String> {
     let mut lines = Vec::new();
     for second in span.clone() {
-        let mut figures = well();
-        change(second - span.start, &mut figures);
-        for change in history.observe(second, 0, figures) {
+        let mut metrics = well();
+        change(second - span.start, &mut metrics);
+        for change in history.observe(second, 0, metrics) {
             lines.push(match change {
                 HintChange::Began(hint) => hint.message,
                 HintChange::Ended(hint) => format!("ended: {}", hint.kind),
@@ -71,23 +73,23 @@ fn run(
 }
 
 #[track_caller]
-fn check_says(change: impl Fn(u64, &mut RecentFigures), expected: &str) {
+fn check_says/*>assert_hint*/(change: impl Fn(u64, &mut RecentFigures), expected: &str) {
     assert_eq!(run(&mut node(), 60..60 + IN_TIME, change), [expected]);
 }
 
 #[track_caller]
-fn check_silent(change: impl Fn(u64, &mut RecentFigures)) {
+fn check_silent/*>assert_no_hint*/(change: impl Fn(u64, &mut RecentFigures)) {
     assert_eq!(run(&mut node(), 60..1_500, change), [""; 0]);
 }
 
 #[test]
 fn a_slow_disk_is_compared_with_what_is_usual() {
-    let slow = "node 3: the disk is slow, a flush takes 38 ms, 0.4 ms is usual";
-    let hidden = format!("{slow}; the quorum hides it, so don't stop another node");
+    let slow = "node 3: the disk is slow, a flush takes 38 ms (usually 0.4 ms)";
+    let hidden = format!("{slow}; other replicas hide the delay from producers, so don't stop another node");
     check_says(|_, f| f.flush = timing(200, 38_000), &hidden);
-    let felt =
+    let delays_producers =
         |_, f: &mut RecentFigures| (f.flush, f.produce) = (timing(200, 38_000), timing(9, 41_000));
-    check_says(felt, &format!("{slow}; producers wait for it"));
+    check_says(delays_producers, &format!("{slow}; this delays producers"));
     check_says(
         |_, f| f.flush_mean_us = 200_000,
         &hidden.replace("38", "200"),
@@ -95,12 +97,12 @@ fn a_slow_disk_is_compared_with_what_is_usual() {
     let from_the_start = run(&mut History::new(1), 0..30, |_, f| {
         f.flush = timing(1, 2_000_000)
     });
-    let told = "node 1: the disk is slow, a flush takes 2.0 s; producers wait for it";
-    assert_eq!(from_the_start, [told]);
+    let expected = "node 1: the disk is slow, a flush takes 2.0 s; this delays producers";
+    assert_eq!(from_the_start, [expected]);
 }
 
 #[test]
-fn a_disk_that_is_as_slow_as_ever_is_no_news() {
+fn a_disk_that_is_as_slow_as_ever_is_no_news/*>a_disk_that_is_as_slow_as_ever_gives_no_hint*/() {
     let spinning = |_, f: &mut RecentFigures| f.flush = timing(200, 38_000);
     assert_eq!(run(&mut History::new(1), 0..300, spinning), [""; 0]);
     check_silent(|_, f| f.flush = timing(1_000, 8_000));
@@ -116,7 +118,7 @@ fn a_hint_is_logged_once_and_when_it_ends() {
     };
     assert_eq!(run(&mut history, 60..7_990, flickering).len(), 1);
     let hints = history.report().hints;
-    assert!(hints[0].message.contains("0.4 ms is usual"), "{hints:?}");
+    assert!(hints[0].message.contains("(usually 0.4 ms)"), "{hints:?}");
     let ended = run(&mut history, 7_990..8_010, |_, _| {});
     assert_eq!(ended, ["ended: slow_disk"]);
     assert_eq!(history.report().hints, []);
@@ -133,7 +135,7 @@ fn a_disk_that_fills_names_the_topic_that_grows() {
     assert_eq!(lines.len(), 1);
     assert_eq!(
         history.report().hints[0].message,
-        "node 3: the disk is full in 3 hours, 46 % is used; topic audit grows fastest, by 45 MB/s"
+        "node 3: the disk will be full in 3 hours, 46 % is used; topic audit grows fastest, by 45 MB/s"
     );
     check_says(
         |_, f| f.disk.free_bytes = 70 * GB,
@@ -147,8 +149,8 @@ fn a_disk_that_other_files_fill_blames_no_topic() {
         f.disk.free_bytes -= second * 20 * MB;
         f.topics[0].size_bytes += second * 1_000;
     });
-    let told = "node 3: the disk is full in 7 hours, 47 % is used; no topic causes it, all of them take 400 GB";
-    assert_eq!(lines, [told]);
+    let expected = "node 3: the disk will be full in 7 hours, 47 % is used; no topic is the cause: all topics together use 400 GB";
+    assert_eq!(lines, [expected]);
 }
 
 #[test]
@@ -157,12 +159,12 @@ fn a_small_topic_that_grows_on_a_full_disk_is_not_blamed() {
         f.disk.free_bytes = 70 * GB - second * 1_000;
         f.topics = vec![topic("audit", 5 * GB + second * 1_000)];
     });
-    let told = "node 3: the disk is nearly full, 70 GB is left; no topic causes it, all of them take 5.0 GB";
-    assert_eq!(lines, [told]);
+    let expected = "node 3: the disk is nearly full, 70 GB is left; no topic is the cause: all topics together use 5.0 GB";
+    assert_eq!(lines, [expected]);
 }
 
 #[test]
-fn a_disk_that_retention_keeps_level_is_no_news() {
+fn a_disk_that_retention_keeps_level_is_no_news/*>a_disk_that_retention_keeps_from_filling_gives_no_hint*/() {
     let sawtooth = |second: u64, f: &mut RecentFigures| {
         f.disk.free_bytes += (300 - second % 300) * 50 * MB;
         f.topics[0].size_bytes += second % 300 * 50 * MB;
@@ -194,20 +196,20 @@ fn core(busy_percent: u8, partition: Option<i32>, percent: u8) -> Core {
 #[test]
 fn a_hot_core_names_its_partition_or_its_topic() {
     let check = |partition, percent, cause: &str| {
-        let expected = format!("node 3: core 3 is at 100 %{cause}");
+        let expected = format!("node 3: core 3 is at 100 % load{cause}");
         check_says(|_, f| f.cores[3] = core(100, partition, percent), &expected);
     };
-    check(None, 71, ", 71 % of it for topic clicks");
+    check(None, 71, ", 71 % of it from topic clicks");
     check(
         Some(4),
         88,
-        ", 88 % of it for partition 4 of topic clicks; a partition uses one core, so spread its records over more \
+        ", 88 % of it from partition 4 of topic clicks; a partition uses one core, so spread its records over more \
          partitions",
     );
-    check(Some(1), 9, "; no single topic causes it");
+    check(Some(1), 9, "; no single topic is the cause");
 }
 
-fn skewed(busy_percent: u8, percent: u8, in_bytes_per_second: u64) -> Core {
+fn skewed/*>skewed_core*/(busy_percent: u8, percent: u8, in_bytes_per_second: u64) -> Core {
     let mut core = core(busy_percent, Some(4), 90);
     core.busiest.as_mut().unwrap().skew = Some(Skew {
         in_bytes_per_second,
@@ -220,13 +222,13 @@ fn skewed(busy_percent: u8, percent: u8, in_bytes_per_second: u64) -> Core {
 fn a_hot_partition_is_named_before_its_core_is_hot() {
     check_says(
         |_, f| f.cores[3] = skewed(35, 97, 300 * MB),
-        "node 3: partition 4 of topic clicks is hot, it takes 97 % of the topic's writes, 300 MB/s, and core 3 is at \
-         35 %; most records have the same key or are sent to this partition",
+        "node 3: partition 4 of topic clicks is hot: it receives 97 % of the topic's writes (300 MB/s), and core 3 is at \
+         35 % load; most records have the same key or are sent to this partition",
     );
 }
 
 #[test]
-fn a_partition_that_is_cheap_or_like_the_others_is_no_news() {
+fn a_partition_that_is_cheap_or_like_the_others_is_no_news/*>a_partition_that_is_cheap_or_like_the_others_gives_no_hint*/() {
     check_silent(|_, f| f.cores[3] = skewed(35, 40, 300 * MB));
     check_silent(|_, f| f.cores[3] = skewed(2, 97, 5 * MB));
     check_silent(|_, f| f.cores[3] = skewed(35, 97, 9_000));
@@ -243,7 +245,7 @@ fn a_group_that_keeps_up_has_no_trend_between_its_commits() {
 }
 
 #[test]
-fn a_core_with_time_to_spare_is_no_news() {
+fn a_core_with_time_to_spare_is_no_news/*>a_core_with_time_to_spare_gives_no_hint*/() {
     check_silent(|_, f| f.cores[3] = core(70, Some(4), 100));
     check_silent(|second, f| f.cores[0].busy_percent = if second % 20 < 8 { 100 } else { 5 });
 }
@@ -263,12 +265,12 @@ fn client(connections: u64, produces_per_second: u64, bytes: u64) -> Vec<Client>
 fn tiny_batches_name_their_client() {
     check_says(
         |_, f| f.clients = client(2, 31_000, 200),
-        "client fluentbit sends 31,000 requests/s of 200 bytes; linger.ms=5 would make them 400",
+        "client fluentbit sends 31,000 produce requests/s of only 200 bytes each; set linger.ms=5 to batch them into 400 requests/s",
     );
 }
 
 #[test]
-fn batches_that_lingering_would_not_improve_are_no_news() {
+fn batches_that_lingering_would_not_improve_are_no_news/*>batches_that_lingering_would_not_improve_give_no_hint*/() {
     check_silent(|_, f| f.clients = client(2, 31_000, 16_000));
     check_silent(|_, f| f.clients = client(1, 300, 200));
     check_silent(|_, f| f.clients = client(1_000, 31_000, 200));
@@ -286,24 +288,26 @@ fn group(members: u32, lag_records: u64, lag_seconds: u64) -> Vec<Group> {
     }]
 }
 
-/// At this second, it has committed all that there was `pause` seconds ago. 900 records come per second.
-fn committing(members: u32, second: u64, pause: u64) -> Vec<Group> {
+/// Returns a group that committed all existing records `pause` seconds before `second`. 900 records
+/// arrive per second.
+fn committing/*>committing_group*/(members: u32, second: u64, pause: u64) -> Vec<Group> {
     let mut groups = group(members, pause * 900, pause);
     groups[0].uncommitted_seconds = pause;
     groups[0].last_commit_ms = i64::try_from((second - pause) * 1_000).ok();
     groups
 }
 
-/// It commits every so many seconds, and then has the lag in records that `left` gives for that second.
-fn behind(second: u64, every: u64, left: impl Fn(u64) -> u64, lag_seconds: u64) -> Vec<Group> {
-    let mut groups = committing(1, second, second % every);
-    groups[0].lag_records += left(second - second % every);
+/// Returns a group that commits every `period` seconds. `lag_after_commit` gives its lag in records
+/// after the commit at a given second.
+fn behind/*>backlogged_group*/(second: u64, period: u64, lag_after_commit: impl Fn(u64) -> u64, lag_seconds: u64) -> Vec<Group> {
+    let mut groups = committing(1, second, second % period);
+    groups[0].lag_records += lag_after_commit(second - second % period);
     groups[0].lag_seconds = lag_seconds;
     groups
 }
 
 #[test]
-fn a_lagging_group_says_whether_anybody_reads() {
+fn a_lagging_group_says_whether_anybody_reads/*>the_hint_about_a_lagging_group_describes_its_members*/() {
     let lag =
         "group search lags by 40 s and 36,000 records in topic clicks, and the lag grows by 900/s";
     let stopped = format!("{lag}; a member has not committed for 40 s");
@@ -315,10 +319,10 @@ fn a_lagging_group_says_whether_anybody_reads() {
     check_says(|s, f| f.groups = committing(0, s, s), &gone);
     check_says(
         |s, f| f.groups = behind(s, 5, |_| 5_000, 580 + s),
-        "group search lags by 10 min and 5,000 records in topic clicks, and it doesn't catch up; it has 1 member",
+        "group search lags by 10 min and 5,000 records in topic clicks, and it is not catching up; it has 1 member",
     );
     let slow = run(&mut node(), 60..900, |s, f| {
-        f.groups = behind(s, 5, |at| at * 90, s / 10)
+        f.groups = behind(s, 5, |committed| committed * 90, s / 10)
     });
     assert!(
         slow.len() == 1 && slow[0].contains("grows by 90/s"),
@@ -332,11 +336,11 @@ fn a_lagging_group_says_whether_anybody_reads() {
 }
 
 #[test]
-fn a_group_that_keeps_up_catches_up_or_is_abandoned_is_no_news() {
+fn a_group_that_keeps_up_catches_up_or_is_abandoned_is_no_news/*>a_group_that_keeps_up_catches_up_or_is_abandoned_gives_no_hint*/() {
     check_silent(|s, f| f.groups = committing(3, s, s % 30));
     check_silent(|s, f| f.groups = group(3, 9_000_000 - s * 900, 9_000 - s));
     check_silent(|s, f| f.groups = group(0, 88_000 + s, 1_000_000 + s));
-    // The markers of transactions.
+    // A small constant lag, as transaction markers cause.
     check_silent(|s, f| f.groups = group(3, 12, 500 + s));
 }
 
@@ -349,7 +353,7 @@ fn a_member_that_stops_within_a_small_backlog_is_named() {
     };
     check_says(
         |s, f| f.groups = stops(1, s),
-        "group search lags by 40 s and 500 records in topic clicks, and it doesn't catch up; a member has not \
+        "group search lags by 40 s and 500 records in topic clicks, and it is not catching up; a member has not \
          committed for 40 s",
     );
     check_silent(|s, f| f.groups = stops(0, s));
@@ -357,28 +361,28 @@ fn a_member_that_stops_within_a_small_backlog_is_named() {
 
 #[test]
 fn ordinary_but_odd_consumers_are_not_blamed() {
-    for every in [60, 120, 300] {
-        check_silent(|s, f| f.groups = committing(1, s, s % every));
-        // It is new, and works through a day of records.
-        check_silent(|s, f| f.groups = behind(s, every, |at| 9_000_000 - at * 900, 86_000 - s));
+    for period in [60, 120, 300] {
+        check_silent(|s, f| f.groups = committing(1, s, s % period));
+        // A new group works through a day of records.
+        check_silent(|s, f| f.groups = behind(s, period, |committed| 9_000_000 - committed * 900, 86_000 - s));
     }
     // Three members commit once per minute, in turn.
     check_silent(|s, f| f.groups = committing(3, s, s.min(40 + s % 20)));
     // A burst comes every five minutes, and takes as long to read.
-    check_silent(|s, f| f.groups = behind(s, 5, |at| (300 - at % 300) * 9_000, s % 300));
-    // It moves to another topic, and reads that from the start.
+    check_silent(|s, f| f.groups = behind(s, 5, |committed| (300 - committed % 300) * 9_000, s % 300));
+    // The group switches to another topic, and reads it from the start.
     check_silent(|s, f| {
         f.groups = match s {
             0..100 => committing(1, s, s % 5),
-            _ => behind(s, 5, |at| 9_000_000 - at * 900, 86_000 - s),
+            _ => behind(s, 5, |committed| 9_000_000 - committed * 900, 86_000 - s),
         }
     });
-    // It has started at the end of an idle topic, and has nothing to commit.
+    // The group has started at the end of an idle topic, and has nothing to commit.
     check_silent(|_, f| f.groups = group(1, 50_000, 0));
 }
 
 #[test]
-fn a_disk_fills_at_its_present_pace_after_room_was_made() {
+fn a_disk_fills_at_its_present_pace_after_room_was_made/*>a_disk_fills_at_its_current_rate_after_space_was_freed*/() {
     let mut history = node();
     run(&mut history, 60..65, |_, f| f.disk.free_bytes = 200 * GB);
     let lines = run(&mut history, 65..140, |second, f| {
@@ -414,8 +418,8 @@ fn a_report_is_bounded_whatever_clients_call_themselves() {
     });
     let bytes = history.report().encode(&ClusterFigures::default());
     assert!(bytes.len() <= REPORT_BYTES_MAX);
-    let figures = Report::decode(&bytes).unwrap().figures;
-    let first = (figures.groups[0].lag_records, figures.topics[0].size_bytes);
+    let metrics = Report::decode(&bytes).unwrap().figures;
+    let first = (metrics.groups[0].lag_records, metrics.topics[0].size_bytes);
     assert_eq!(first, (39, 2_999));
 }
 

@@ -1,4 +1,4 @@
-//! From the reports of nodes to the status of their cluster.
+//! Merges the reports of all nodes into the status of their cluster.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,79 +12,85 @@ use crate::recent::{Client, Group, RecentFigures, slowest};
 use crate::troubles::rules::tiny_batches;
 use crate::troubles::{Hint, TROUBLES};
 
-/// An older report only counts for the history.
-const FRESH_SECONDS: u64 = 5;
+/// The age up to which a report counts as current. An older report only contributes to the history.
+const FRESH_SECONDS/*>REPORT_AGE_SECONDS_MAX*/: u64 = 5;
 
-/// A disk with more time than this comes after the troubles that clients feel now.
-const URGENT_SECONDS_MAX: u64 = 3600;
+/// The time until a disk is full above which its hint is listed after the problems that affect
+/// clients now.
+const URGENT_SECONDS_MAX/*>URGENT_DISK_SECONDS_MAX*/: u64 = 3600;
 
-/// The most urgent hint has the lowest key. Kinds of later versions come last.
-fn urgency(hint: &Hint) -> (bool, usize, u64) {
+/// Returns a sort key that is lowest for the most urgent hint. Kinds of later versions rank below
+/// the known kinds.
+fn urgency/*>urgency_key*/(hint: &Hint) -> (bool, usize, u64) {
     let rank = TROUBLES
         .iter()
-        .position(|row| row.hint == Some(hint.kind.as_str()));
-    let left = hint.seconds_left.unwrap_or(u64::MAX);
-    let can_wait = hint.kind == Hint::DISK_FILLING && left > URGENT_SECONDS_MAX;
-    (can_wait, rank.unwrap_or(TROUBLES.len()), left)
+        .position(|problem| problem.hint == Some(hint.kind.as_str()));
+    let seconds_left = hint.seconds_left.unwrap_or(u64::MAX);
+    let can_wait = hint.kind == Hint::DISK_FILLING && seconds_left > URGENT_SECONDS_MAX;
+    (can_wait, rank.unwrap_or(TROUBLES.len()), seconds_left)
 }
 
-/// The last report that has come from a node.
+/// The latest report received from a node, with its age.
 #[derive(Clone, Copy, Debug)]
-pub struct Heard<'a> {
+pub struct Heard/*>ReceivedReport*/<'a> {
     pub node: i32,
     pub age_seconds: u64,
     pub report: &'a Report,
 }
 
 impl Status {
-    /// Adds figures and hints to a status that has what the metadata says: nodes, topics and the counts of partitions.
-    /// Reports of nodes that it doesn't have are left out.
+    /// Adds the metrics and hints of `reports` to a status that was built from the metadata: nodes,
+    /// topics and partition counts. Reports from unknown nodes are ignored.
     #[must_use]
-    pub fn with_reports(mut self, heard: &[Heard<'_>]) -> Self {
+    pub fn with_reports(mut self, reports: &[Heard<'_>]) -> Self {
         self.hints = outages(&self);
-        let mut current = Vec::new();
+        let mut fresh_reports = Vec::new();
         for node in &mut self.nodes {
-            let Some(one) = heard.iter().find(|one| one.node == node.id) else {
+            let Some(received) = reports.iter().find(|received| received.node == node.id) else {
                 continue;
             };
-            add_points(&mut self.history, one);
-            node.version = Some(one.report.version.clone());
-            if node.is_reachable && one.age_seconds <= FRESH_SECONDS {
-                node.up_seconds = Some(one.report.up_seconds);
+            add_points(&mut self.history, received);
+            node.version = Some(received.report.version.clone());
+            if node.is_reachable && received.age_seconds <= FRESH_SECONDS {
+                node.up_seconds = Some(received.report.up_seconds);
+                // The lists are merged into the cluster's lists below.
                 node.figures = Some(RecentFigures {
                     topics: Vec::new(),
                     groups: Vec::new(),
                     clients: Vec::new(),
                     mirrors: Vec::new(),
-                    ..one.report.figures.clone()
+                    ..received.report.figures.clone()
                 });
-                current.push(one);
+                fresh_reports.push(received);
             }
         }
+        // The points were added newest first.
         self.history.reverse();
-        let figures: Vec<&RecentFigures> = current.iter().map(|one| &one.report.figures).collect();
-        self.in_bytes_per_second = figures.iter().map(|f| f.in_bytes_per_second).sum();
-        self.in_records_per_second = figures.iter().map(|f| f.in_records_per_second).sum();
-        self.out_bytes_per_second = figures.iter().map(|f| f.out_bytes_per_second).sum();
-        let busy = current
+        let metrics: Vec<&RecentFigures> = fresh_reports.iter().map(|received| &received.report.figures).collect();
+        self.in_bytes_per_second = metrics.iter().map(|f| f.in_bytes_per_second).sum();
+        self.in_records_per_second = metrics.iter().map(|f| f.in_records_per_second).sum();
+        self.out_bytes_per_second = metrics.iter().map(|f| f.out_bytes_per_second).sum();
+        let producing = fresh_reports
             .iter()
             .filter(|n| n.report.figures.produce.count > 0);
-        if let Some(slowest) = busy.max_by_key(|one| one.report.figures.produce.p99_us) {
+        if let Some(slowest) = producing.max_by_key(|received| received.report.figures.produce.p99_us) {
             self.produce = slowest.report.figures.produce;
             self.phases = slowest.report.figures.phases;
             self.slowest_node = Some(slowest.node);
         }
-        self.slowest_produces = slowest(figures.iter().flat_map(|f| &f.slowest_produces).copied());
-        self.add_topics(&figures);
-        self.groups = groups(&figures);
-        self.clients = clients(&figures);
-        self.add_hints(current.iter().flat_map(|one| &one.report.hints));
+        self.slowest_produces = slowest(metrics.iter().flat_map(|f| &f.slowest_produces).copied());
+        self.add_topics(&metrics);
+        self.groups = groups(&metrics);
+        self.clients = clients(&metrics);
+        self.add_hints(fresh_reports.iter().flat_map(|received| &received.report.hints));
         self
     }
 
-    fn add_topics(&mut self, figures: &[&RecentFigures]) {
+    /// Sums the nodes' metrics into the lists of topics and mirrors, and sorts the topics by
+    /// traffic.
+    fn add_topics(&mut self, metrics: &[&RecentFigures]) {
         self.topics.sort_by(|a, b| a.name.cmp(&b.name));
-        for load in figures.iter().flat_map(|figures| &figures.topics) {
+        for load in metrics.iter().flat_map(|metrics| &metrics.topics) {
             if let Ok(index) = self.topics.binary_search_by(|t| t.name.cmp(&load.name)) {
                 let topic = &mut self.topics[index];
                 topic.in_bytes_per_second += load.in_bytes_per_second;
@@ -93,12 +99,13 @@ impl Status {
                 topic.size_bytes += load.size_bytes;
             }
         }
-        self.mirrors = Mirror::by_topic(figures.iter().flat_map(|figures| &figures.mirrors));
+        self.mirrors = Mirror::by_topic(metrics.iter().flat_map(|metrics| &metrics.mirrors));
         for mirror in &mut self.mirrors {
             let index = self.topics.binary_search_by(|t| t.name.cmp(&mirror.topic));
-            // The leaders of the other partitions have not told their lag.
+            // The total lag is unknown unless the leaders of all partitions have reported.
             if index.is_ok_and(|index| mirror.partitions < self.topics[index].partitions) {
-                (mirror.lag_records, mirror.lag_seconds) = (None, None);
+                mirror.lag_records = None;
+                mirror.lag_seconds = None;
             }
         }
         self.topics.sort_by_key(|topic| {
@@ -107,14 +114,15 @@ impl Status {
         });
     }
 
-    /// Several nodes may complain of one client. That is one hint, with the sum of their figures.
-    fn add_hints<'a>(&mut self, found: impl Iterator<Item = &'a Hint>) {
-        for hint in found {
-            if self.hints.iter().any(|known| known.is_same(hint)) {
+    /// Adds the nodes' hints without duplicates, and sorts all hints by urgency. Hints of several
+    /// nodes about the same client become one hint with the summed rates.
+    fn add_hints<'a>(&mut self, reported: impl Iterator<Item = &'a Hint>) {
+        for hint in reported {
+            if self.hints.iter().any(|existing| existing.is_same(hint)) {
                 continue;
             }
-            let mut clients = self.clients.iter().filter_map(tiny_batches);
-            let summed = clients.find(|summed| summed.is_same(hint));
+            let mut client_hints = self.clients.iter().filter_map(tiny_batches);
+            let summed = client_hints.find(|summed| summed.is_same(hint));
             self.hints.push(Hint {
                 since_ms: hint.since_ms,
                 ..summed.unwrap_or_else(|| hint.clone())
@@ -124,10 +132,11 @@ impl Status {
     }
 }
 
-/// `history` has the newest point first. Points are aligned by their age, because the clocks of nodes differ.
-fn add_points(history: &mut Vec<Point>, heard: &Heard<'_>) {
-    let missed = usize::try_from(heard.age_seconds / POINT_SECONDS).unwrap_or(POINTS_MAX);
-    for (index, point) in (missed..POINTS_MAX).zip(heard.report.points.iter().rev()) {
+/// Adds one node's points to `history`, which has the newest point first. Points are aligned by
+/// their age, because the clocks of nodes differ.
+fn add_points/*>merge_history*/(history: &mut Vec<Point>, received: &Heard<'_>) {
+    let missed = usize::try_from(received.age_seconds / POINT_SECONDS).unwrap_or(POINTS_MAX);
+    for (index, point) in (missed..POINTS_MAX).zip(received.report.points.iter().rev()) {
         history.resize(history.len().max(index + 1), Point::default());
         let sum = &mut history[index];
         sum.in_bytes += point.in_bytes;
@@ -136,10 +145,13 @@ fn add_points(history: &mut Vec<Point>, heard: &Heard<'_>) {
     }
 }
 
-/// Several nodes each have a part of a share group. Two report any other group only just after its coordinator has moved.
-fn groups(figures: &[&RecentFigures]) -> Vec<Group> {
+/// Merges the groups of all nodes into one list, largest lag first.
+///
+/// Each node reports only its part of a share group, so these parts are summed. Any other group is
+/// reported twice only just after its coordinator has moved, and the first entry is kept.
+fn groups/*>merge_groups*/(metrics: &[&RecentFigures]) -> Vec<Group> {
     let mut by_id: BTreeMap<&str, Group> = BTreeMap::new();
-    for group in figures.iter().flat_map(|figures| &figures.groups) {
+    for group in metrics.iter().flat_map(|metrics| &metrics.groups) {
         let add = |sum: &mut Group| {
             if group.members.is_none() {
                 sum.lag_records += group.lag_records;
@@ -148,7 +160,7 @@ fn groups(figures: &[&RecentFigures]) -> Vec<Group> {
                 let trends = sum
                     .trend_records_per_minute
                     .zip(group.trend_records_per_minute);
-                sum.trend_records_per_minute = trends.map(|(one, other)| one + other);
+                sum.trend_records_per_minute = trends.map(|(a, b)| a + b);
             }
         };
         let entry = by_id.entry(&group.id);
@@ -159,9 +171,10 @@ fn groups(figures: &[&RecentFigures]) -> Vec<Group> {
     groups
 }
 
-fn clients(figures: &[&RecentFigures]) -> Vec<Client> {
+/// Sums each client's rates over all nodes, and returns the clients with the highest load first.
+fn clients/*>merge_clients*/(metrics: &[&RecentFigures]) -> Vec<Client> {
     let mut by_name: BTreeMap<(&str, &str), Client> = BTreeMap::new();
-    for client in figures.iter().flat_map(|figures| &figures.clients) {
+    for client in metrics.iter().flat_map(|metrics| &metrics.clients) {
         let add = |sum: &mut Client| {
             sum.connections += client.connections;
             sum.busy_per_mille += client.busy_per_mille;

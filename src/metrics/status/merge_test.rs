@@ -1,9 +1,9 @@
-//! Reports become a status, and a viewer sees a part of it.
+//! Tests of merging reports into a status, and of filtering the status for a viewer.
 
 use super::History;
 use crate::*;
 
-/// Of voters, each of which is reachable or not.
+/// Returns the status of a cluster with one voter per entry of `reachable`.
 fn cluster(reachable: &[bool], offline: u32, under_replicated: u32) -> Status {
     let node = |(id, is_reachable): (i32, &bool)| Node {
         id,
@@ -30,8 +30,8 @@ fn messages(status: &Status) -> Vec<&str> {
     status.hints.iter().map(|hint| &*hint.message).collect()
 }
 
-/// A node with every trouble that names a topic, a group or a client.
-fn troubled(node: i32) -> Report {
+/// Returns the report of a node with hints that name a topic, a group and a client.
+fn troubled/*>report_with_hints*/(node: i32) -> Report {
     let mut history = History::new(node);
     for second in 0..60 {
         let group = |id: &str| Group {
@@ -42,7 +42,7 @@ fn troubled(node: i32) -> Report {
             topic: Some("secret".into()),
             ..Group::default()
         };
-        let figures = RecentFigures {
+        let metrics = RecentFigures {
             in_bytes_per_second: 10,
             cores: vec![Core {
                 busy_percent: 99,
@@ -73,12 +73,12 @@ fn troubled(node: i32) -> Report {
             }],
             ..RecentFigures::default()
         };
-        history.observe(second, 0, figures);
+        history.observe(second, 0, metrics);
     }
     history.report()
 }
 
-fn heard(node: i32, age_seconds: u64, report: &Report) -> Heard<'_> {
+fn heard/*>received*/(node: i32, age_seconds: u64, report: &Report) -> Heard<'_> {
     Heard {
         node,
         age_seconds,
@@ -96,53 +96,53 @@ fn nodes_that_are_down_are_named_with_what_follows() {
     check(
         cluster(&[true, false, true], 0, 12),
         &[
-            "node 2 at host2:9092 is down or cut off; 12 partitions are under-replicated and none is offline, so \
+            "node 2 at host2:9092 is down or unreachable; 12 partitions are under-replicated and none is offline, so \
            don't stop another node",
         ],
     );
     check(
         cluster(&[true, true, false], 1, 12),
-        &["node 3 at host3:9092 is down or cut off; 1 partition is offline"],
+        &["node 3 at host3:9092 is down or unreachable; 1 partition is offline"],
     );
     check(
         cluster(&[true, false, false], 12, 12),
         &[
-            "the quorum is lost: nodes 2 and 3 are down or cut off from node 1; 12 partitions are offline and no \
+            "the quorum is lost: nodes 2 and 3 are down or unreachable from node 1; 12 partitions are offline and no \
            topic can be changed until one of these nodes is back",
         ],
     );
     check(
         cluster(&[true, false], 0, 0),
         &[
-            "the quorum is lost: node 2 is down or cut off from node 1; no topic can be changed until it is back",
+            "the quorum is lost: node 2 is down or unreachable from node 1; no topic can be changed until it is back",
         ],
     );
 }
 
 #[test]
 fn a_dead_node_counts_for_the_history_only() {
-    let one = troubled(1);
-    let two = troubled(2);
-    let reports = [heard(1, 0, &one), heard(2, 25, &two), heard(9, 0, &two)];
+    let first_report = troubled(1);
+    let second_report = troubled(2);
+    let reports = [heard(1, 0, &first_report), heard(2, 25, &second_report), heard(9, 0, &second_report)];
     let status = cluster(&[true, false, true], 0, 1).with_reports(&reports);
     let history: Vec<u64> = status.history.iter().map(|p| p.in_bytes).collect();
     assert_eq!(history, [10, 10, 20, 20, 20, 20, 10, 10]);
     assert_eq!(status.in_bytes_per_second, 10);
-    let told: Vec<bool> = status.nodes.iter().map(|n| n.figures.is_some()).collect();
-    assert_eq!(told, [true, false, false]);
-    let of_dead = status.hints.iter().filter(|hint| hint.node == Some(2));
-    assert!(of_dead.map(|hint| &hint.kind).eq([Hint::NODE_DOWN]));
+    let has_metrics: Vec<bool> = status.nodes.iter().map(|n| n.figures.is_some()).collect();
+    assert_eq!(has_metrics, [true, false, false]);
+    let dead_node_hints = status.hints.iter().filter(|hint| hint.node == Some(2));
+    assert!(dead_node_hints.map(|hint| &hint.kind).eq([Hint::NODE_DOWN]));
 }
 
 #[test]
-fn only_voters_are_said_to_bring_the_quorum_back() {
+fn only_voters_are_said_to_bring_the_quorum_back/*>the_hint_about_a_lost_quorum_names_only_voters*/() {
     let mut status = cluster(&[true, false, false, false], 0, 0);
     status.nodes[3].is_voter = false;
     let status = status.with_reports(&[]);
-    let told = messages(&status);
-    assert_eq!(told.len(), 2);
-    assert!(told[0].starts_with("the quorum is lost: nodes 2 and 3 are down"));
-    assert!(told[1].starts_with("node 4 at host4:9092 is down"));
+    let hints = messages(&status);
+    assert_eq!(hints.len(), 2);
+    assert!(hints[0].starts_with("the quorum is lost: nodes 2 and 3 are down"));
+    assert!(hints[1].starts_with("node 4 at host4:9092 is down"));
 }
 
 #[test]
@@ -157,16 +157,16 @@ fn no_cluster_is_called_healthy_before_its_findings_have_come() {
 }
 
 #[test]
-fn what_several_nodes_report_is_summed_and_told_once() {
-    let one = troubled(1);
-    let two = troubled(2);
-    let status = cluster(&[true; 2], 0, 0).with_reports(&[heard(1, 0, &one), heard(2, 1, &two)]);
+fn what_several_nodes_report_is_summed_and_told_once/*>what_several_nodes_report_is_summed_and_listed_once*/() {
+    let first_report = troubled(1);
+    let second_report = troubled(2);
+    let status = cluster(&[true; 2], 0, 0).with_reports(&[heard(1, 0, &first_report), heard(2, 1, &second_report)]);
     let top = &status.topics[0];
     assert_eq!((&*top.name, top.size_bytes), ("secret", 1_800));
     assert_eq!((status.groups.len(), status.clients.len()), (2, 1));
     let tiny = messages(&status).into_iter().filter(|m| m.contains("logs"));
-    let told = "client logs sends 2,000 requests/s of 90 bytes; linger.ms=5 would make them 400";
-    assert!(tiny.eq([told]));
+    let expected = "client logs sends 2,000 produce requests/s of only 90 bytes each; set linger.ms=5 to batch them into 400 requests/s";
+    assert!(tiny.eq([expected]));
     assert!(status.is_healthy());
 }
 
@@ -184,28 +184,28 @@ fn a_viewer_reads_no_name_that_is_forbidden() {
         command: Some("corelog topic trim secret".into()),
         ..Finding::default()
     }];
-    let may = |resource: Resource<'_>| {
+    let may_describe = |resource: Resource<'_>| {
         let (Resource::Topic(name) | Resource::Group(name)) = resource;
         !name.starts_with("secret")
     };
     for detail in [Detail::Hints, Detail::Everything] {
-        let shown = status.shown(detail, &may);
-        assert!(!shown.to_json().contains("secret"), "{shown:#?}");
-        assert_eq!(shown.hints.len(), 4);
-        assert_eq!(messages(&shown)[1], "node 1: core 0 is at 99 %");
+        let visible = status.shown(detail, &may_describe);
+        assert!(!visible.to_json().contains("secret"), "{visible:#?}");
+        assert_eq!(visible.hints.len(), 4);
+        assert_eq!(messages(&visible)[1], "node 1: core 0 is at 99 % load");
     }
-    let shown = status.shown(Detail::Everything, &may);
-    assert_eq!((shown.topic_count, shown.group_count), (1, 1));
-    let all = status.shown(Detail::Everything, &|_| true);
+    let visible = status.shown(Detail::Everything, &may_describe);
+    assert_eq!((visible.topic_count, visible.group_count), (1, 1));
+    let unfiltered = status.shown(Detail::Everything, &|_| true);
     assert_eq!(
-        (all.hints.len(), all.topic_count, all.move_count),
+        (unfiltered.hints.len(), unfiltered.topic_count, unfiltered.move_count),
         (5, 2, 1)
     );
-    assert_eq!(Status::from_json(all.to_json().as_bytes()), Ok(all));
+    assert_eq!(Status::from_json(unfiltered.to_json().as_bytes()), Ok(unfiltered));
 }
 
 #[test]
-fn a_disk_with_hours_left_hides_no_other_trouble() {
+fn a_disk_with_hours_left_hides_no_other_trouble/*>a_disk_with_hours_left_hides_no_other_problem*/() {
     let hint = |node, kind, seconds_left| Hint {
         node: Some(node),
         seconds_left,

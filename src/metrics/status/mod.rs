@@ -1,7 +1,8 @@
-//! One node's last hour, its report, and the status that merges the reports of all nodes.
+//! A node's history and report, and the cluster status that merges the reports of all nodes.
 //!
-//! Reports travel between nodes as JSON, and a status travels to clients as JSON. A reader skips the keys that it doesn't
-//! know, and takes a missing key as zero. So keys may be added, and none changes its meaning.
+//! Reports are sent between nodes as JSON, and so is a status to clients. A reader ignores unknown
+//! keys, and treats a missing key as zero. So keys may be added, but a key must never change its
+//! meaning.
 
 mod cluster;
 mod history;

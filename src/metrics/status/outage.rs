@@ -1,22 +1,23 @@
-//! The hints about nodes that are down. They need no figures, no history and no quorum.
+//! Hints about nodes that are down. They need no metrics, no history and no quorum.
 
 use super::cluster::{Node, Status};
 use crate::troubles::Hint;
 use crate::words::counted;
 
-/// One hint per node that is down. If the quorum is lost, its voters share one: only they can bring it back.
-pub(crate) fn outages(status: &Status) -> Vec<Hint> {
+/// Returns one hint per unreachable node. If the controller quorum is lost, its unreachable voters
+/// share one hint, because only they can restore it.
+pub(crate) fn outages/*>outage_hints*/(status: &Status) -> Vec<Hint> {
     let down = status.nodes.iter().filter(|node| !node.is_reachable);
     let mut down: Vec<&Node> = down.collect();
     let voters = status.nodes.iter().filter(|node| node.is_voter).count();
-    let left = voters - down.iter().filter(|node| node.is_voter).count();
-    let lost = (voters > 0 && left * 2 <= voters).then(|| {
+    let reachable_voters = voters - down.iter().filter(|node| node.is_voter).count();
+    let quorum_hint = (voters > 0 && reachable_voters * 2 <= voters).then(|| {
         let missing: Vec<&Node> = down.extract_if(.., |node| node.is_voter).collect();
-        quorum_lost(status, &missing, voters / 2 + 1 - left)
+        quorum_lost(status, &missing, voters / 2 + 1 - reachable_voters)
     });
-    let hint = |node: &&Node| {
-        let effect = match (status.offline, status.under_replicated) {
-            (0, 0) => "no partition misses it".to_owned(),
+    let node_down_hint = |node: &&Node| {
+        let impact = match (status.offline, status.under_replicated) {
+            (0, 0) => "no partition is offline or under-replicated".to_owned(),
             (0, count) => format!(
                 "{} under-replicated and none is offline, so don't stop another node",
                 are(count)
@@ -24,35 +25,36 @@ pub(crate) fn outages(status: &Status) -> Vec<Hint> {
             (count, _) => format!("{} offline", are(count)),
         };
         let Node { id, address, .. } = node;
-        let message = format!("node {id} at {address} is down or cut off; {effect}");
+        let message = format!("node {id} at {address} is down or unreachable; {impact}");
         Hint {
             node: Some(node.id),
             since_ms: node.since_ms,
             ..Hint::new(Hint::NODE_DOWN, message)
         }
     };
-    lost.into_iter().chain(down.iter().map(hint)).collect()
+    quorum_hint.into_iter().chain(down.iter().map(node_down_hint)).collect()
 }
 
-/// `needed` voters must come back.
-fn quorum_lost(status: &Status, down: &[&Node], needed: usize) -> Hint {
+/// Builds the hint about a lost controller quorum. `voters_needed` of the voters in `down` must
+/// return to restore it.
+fn quorum_lost/*>quorum_lost_hint*/(status: &Status, down: &[&Node], voters_needed: usize) -> Hint {
     let ids: Vec<String> = down.iter().map(|node| node.id.to_string()).collect();
-    let (who, remedy) = match ids.as_slice() {
+    let (subject, remedy) = match ids.as_slice() {
         [first @ .., last] if !first.is_empty() => (
             format!("nodes {} and {last} are", first.join(", ")),
-            match needed {
+            match voters_needed {
                 1 => "one of these nodes is back".to_owned(),
-                _ => format!("{needed} of these nodes are back"),
+                _ => format!("{voters_needed} of these nodes are back"),
             },
         ),
         _ => (format!("node {} is", ids.concat()), "it is back".to_owned()),
     };
-    let effect = match status.offline {
+    let impact = match status.offline {
         0 => String::new(),
         count => format!("{} offline and ", are(count)),
     };
     let message = format!(
-        "the quorum is lost: {who} down or cut off from node {}; {effect}no topic can be changed until \
+        "the quorum is lost: {subject} down or unreachable from node {}; {impact}no topic can be changed until \
          {remedy}",
         status.answered_by
     );
@@ -62,7 +64,8 @@ fn quorum_lost(status: &Status, down: &[&Node], needed: usize) -> Hint {
     }
 }
 
-fn are(partitions: u32) -> String {
+/// Returns the start of a sentence, such as `1 partition is` or `12 partitions are`.
+fn are/*>partitions_are*/(partitions: u32) -> String {
     let verb = if partitions == 1 { "is" } else { "are" };
     format!("{} {verb}", counted(partitions.into(), "partition"))
 }

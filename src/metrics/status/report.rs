@@ -1,4 +1,4 @@
-//! What one node tells the others of itself.
+//! The report of metrics and hints that a node sends to the other nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,50 +6,56 @@ use crate::figures::ClusterFigures;
 use crate::recent::RecentFigures;
 use crate::troubles::Hint;
 
-/// Of an encoded report.
+/// The maximum size of an encoded report from feature level 6 on.
 const LONG_REPORT_BYTES_MAX: usize = 4 << 20;
-/// A node below feature level 6 reads no more.
+/// The maximum size of an encoded report that a node below feature level 6 accepts.
 pub(super) const REPORT_BYTES_MAX: usize = 256 << 10;
+/// The lowest list length from which an oversized report starts to halve its lists.
+const INITIAL_ITEMS_MIN: usize = 1_024;
+/// The number of cores that a report keeps, however far its other lists are truncated.
+const KEPT_CORES_MIN: usize = 512;
 
+/// One node's recent metrics, history and hints, as it sends them to other nodes.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Report {
-    /// Of the program.
+pub struct Report/*>MetricsReport*/ {
+    /// The version of corelog that the node runs.
     pub version: String,
     pub up_seconds: u64,
-    /// Each list has its most important items first.
+    /// The node's recent metrics. Each list has its most important items first.
     pub figures: RecentFigures,
-    /// One per [`crate::POINT_SECONDS`], the oldest first.
+    /// The node's history, with one point per [`crate::POINT_SECONDS`], oldest first.
     pub points: Vec<Point>,
     pub hints: Vec<Hint>,
 }
 
-/// A moment of the history.
+/// The throughput and produce latency at one point in time.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Point {
+pub struct Point/*>HistoryPoint*/ {
     /// Bytes per second from producers.
     #[serde(rename = "in")]
     pub in_bytes: u64,
     /// Bytes per second to consumers.
     #[serde(rename = "out")]
     pub out_bytes: u64,
-    /// Of produce requests; 0 if there was none.
+    /// The 99th percentile of produce latency, or 0 if there was no produce request.
     pub p99_us: u64,
 }
 
 impl Point {
-    pub(crate) fn of(figures: &RecentFigures) -> Self {
+    pub(crate) fn of/*>from_metrics*/(metrics: &RecentFigures) -> Self {
         Self {
-            in_bytes: figures.in_bytes_per_second,
-            out_bytes: figures.out_bytes_per_second,
-            p99_us: figures.produce.p99_us,
+            in_bytes: metrics.in_bytes_per_second,
+            out_bytes: metrics.out_bytes_per_second,
+            p99_us: metrics.produce.p99_us,
         }
     }
 }
 
 impl Report {
-    /// Long lists lose their ends until all nodes of the cluster can read it.
+    /// Encodes the report as JSON. Truncates long lists until it is small enough for all nodes of
+    /// the cluster.
     pub fn encode(mut self, cluster: &ClusterFigures) -> Vec<u8> {
         let bytes_max = if cluster.reads_long_reports {
             LONG_REPORT_BYTES_MAX
@@ -61,7 +67,7 @@ impl Report {
             .topics
             .len()
             .max(self.figures.groups.len())
-            .max(1_024);
+            .max(INITIAL_ITEMS_MIN);
         loop {
             let bytes = serde_json::to_vec(&self).expect("a report has only strings as keys");
             if bytes.len() <= bytes_max || items_max == 0 {
@@ -73,11 +79,11 @@ impl Report {
             self.figures.clients.truncate(items_max);
             self.figures.mirrors.truncate(items_max);
             self.hints.truncate(items_max);
-            self.figures.cores.truncate(items_max.max(512));
+            self.figures.cores.truncate(items_max.max(KEPT_CORES_MIN));
         }
     }
 
-    /// None if it is no report.
+    /// Decodes a report from JSON. Returns `None` if it is malformed or too large.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let fits = bytes.len() <= LONG_REPORT_BYTES_MAX;
         fits.then(|| serde_json::from_slice(bytes).ok())?

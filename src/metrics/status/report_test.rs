@@ -38,25 +38,27 @@ fn each_state_of_a_mirror_has_a_sample() {
     );
 }
 
-/// Later releases have more figures. Earlier ones ignore keys that they don't know.
-fn adds_keys(released: &[u8], today: &[u8]) -> bool {
+/// Returns whether today's JSON only adds keys to the released JSON. Earlier releases ignore
+/// unknown keys.
+fn adds_keys/*>only_adds_keys*/(released: &[u8], today: &[u8]) -> bool {
     let [released, today] = [released, today].map(|json| serde_json::from_slice(json).unwrap());
     is_part_of(&released, &today)
 }
 
-fn is_part_of(part: &Value, whole: &Value) -> bool {
-    match (part, whole) {
-        (Value::Object(part), Value::Object(whole)) => part
+/// Returns whether `superset` equals `subset`, apart from additional keys at any depth.
+fn is_part_of/*>is_json_subset*/(subset: &Value, superset: &Value) -> bool {
+    match (subset, superset) {
+        (Value::Object(subset), Value::Object(superset)) => subset
             .iter()
-            .all(|(key, part)| whole.get(key).is_some_and(|whole| is_part_of(part, whole))),
-        (Value::Array(part), Value::Array(whole)) => {
-            part.len() == whole.len() && part.iter().zip(whole).all(|(a, b)| is_part_of(a, b))
+            .all(|(key, subset)| superset.get(key).is_some_and(|superset| is_part_of(subset, superset))),
+        (Value::Array(subset), Value::Array(superset)) => {
+            subset.len() == superset.len() && subset.iter().zip(superset).all(|(a, b)| is_part_of(a, b))
         }
-        _ => part == whole,
+        _ => subset == superset,
     }
 }
 
-/// With all that release 23bcccd reports.
+/// Returns a report that sets every field of release 23bcccd.
 fn report() -> Report {
     let hint = Hint {
         kind: "kind".into(),
@@ -88,7 +90,7 @@ fn report() -> Report {
     }
 }
 
-fn figures() -> RecentFigures {
+fn figures/*>recent_metrics*/() -> RecentFigures {
     let busiest = Busiest {
         topic: "topic".into(),
         partition: Some(10),
@@ -163,18 +165,19 @@ fn client() -> Client {
     }
 }
 
+/// Returns a report that also sets the fields of feature level 6.
 fn report_of_level_6() -> Report {
     use MirrorState::*;
     let mut report = report();
-    let figures = &mut report.figures;
-    figures.in_records_per_second = 45;
-    figures.flush_mean_us = 46;
-    figures.phases.hop_us = 47;
-    figures.topics[0].in_records_per_second = 48;
-    figures.groups[0].is_lag_partial = true;
-    figures.groups[0].uncommitted_seconds = 49;
-    figures.groups[0].last_commit_ms = Some(50);
-    figures.slowest_produces = vec![SlowProduce {
+    let metrics = &mut report.figures;
+    metrics.in_records_per_second = 45;
+    metrics.flush_mean_us = 46;
+    metrics.phases.hop_us = 47;
+    metrics.topics[0].in_records_per_second = 48;
+    metrics.groups[0].is_lag_partial = true;
+    metrics.groups[0].uncommitted_seconds = 49;
+    metrics.groups[0].last_commit_ms = Some(50);
+    metrics.slowest_produces = vec![SlowProduce {
         node: 51,
         at_ms: 52,
         total_us: 53,
@@ -195,6 +198,6 @@ fn report_of_level_6() -> Report {
         skipped_offsets: 61,
     };
     let states = [Idle, Running, Waiting, Silent, Stopped, Stranded, Unknown];
-    figures.mirrors = states.map(mirror).to_vec();
+    metrics.mirrors = states.map(mirror).to_vec();
     report
 }

@@ -1,32 +1,39 @@
-//! Finds background work whose backlog keeps growing.
+//! Detects background work whose backlog keeps growing.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::background::BackgroundFigures;
 
-/// A backlog has to grow from each minute to the next for this long.
+/// The number of consecutive minutes in which a backlog must grow to cause a hint.
 pub(super) const GROWTH_MINUTES: usize = 5;
-/// Less growth is no trouble for any disk.
+/// The total growth that a backlog needs to cause a hint. Any disk can absorb less.
 const GROWTH_BYTES_MIN: u64 = 64 << 20;
 
-/// The last minutes of each kind of work, the oldest first. The last one has not ended yet.
+/// Tracks the backlog of each kind of background work per minute, oldest minute first. The last
+/// minute is still in progress.
 #[derive(Default)]
-pub(crate) struct Backlogs(BTreeMap<&'static str, VecDeque<Minute>>);
+pub(crate) struct Backlogs/*>BacklogTracker*/(BTreeMap<&'static str, VecDeque<Minute>>);
 
-struct Minute {
+/// The lowest backlog of one kind of work during one minute.
+struct Minute/*>MinuteBacklog*/ {
+    /// The minute's number, counted from the node's start.
     number: u64,
-    /// Work comes in bursts, so only the lowest backlog shows what stays undone.
+    /// The lowest backlog in the minute. Work comes in bursts, so only the minimum shows what stays
+    /// undone.
     lowest_bytes: u64,
 }
 
 /// A backlog that has grown for [`GROWTH_MINUTES`].
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct GrowingBacklog {
+    /// The kind of background work, such as `compaction`.
     pub(super) kind: &'static str,
+    /// The lowest backlog in the last complete minute.
     pub(super) bytes: u64,
 }
 
 impl Backlogs {
+    /// Records the backlogs at `second`, which counts from the node's start.
     pub(crate) fn observe(&mut self, second: u64, background: &[BackgroundFigures]) {
         let number = second / 60;
         for work in background {
@@ -40,19 +47,19 @@ impl Backlogs {
                     lowest_bytes: work.backlog_bytes,
                 }),
             }
-            // The minutes of growth, the one before them, and the present one.
+            // Keep the minutes of growth, the minute before them, and the current minute.
             minutes.drain(..minutes.len().saturating_sub(GROWTH_MINUTES + 2));
         }
     }
 
-    /// The largest backlog that keeps growing.
-    pub(super) fn growing(&self) -> Option<GrowingBacklog> {
+    /// Returns the largest backlog that has grown in each of the last [`GROWTH_MINUTES`].
+    pub(super) fn growing/*>largest_growing*/(&self) -> Option<GrowingBacklog> {
         let growing = self.0.iter().filter_map(|(kind, minutes)| {
-            let ended = Vec::from_iter(minutes.range(..minutes.len() - 1));
-            let bytes = ended.get(GROWTH_MINUTES)?.lowest_bytes;
+            let complete = Vec::from_iter(minutes.range(..minutes.len() - 1));
+            let bytes = complete.get(GROWTH_MINUTES)?.lowest_bytes;
             let grows =
-                ended.is_sorted_by(|earlier, later| earlier.lowest_bytes < later.lowest_bytes);
-            (grows && bytes - ended[0].lowest_bytes >= GROWTH_BYTES_MIN)
+                complete.is_sorted_by(|earlier, later| earlier.lowest_bytes < later.lowest_bytes);
+            (grows && bytes - complete[0].lowest_bytes >= GROWTH_BYTES_MIN)
                 .then_some(GrowingBacklog { kind, bytes })
         });
         growing.max_by_key(|backlog| backlog.bytes)

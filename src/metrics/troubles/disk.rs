@@ -1,34 +1,41 @@
-//! What is usual for a node's disk: how long a flush takes, and how fast the free space shrinks.
+//! Tracks a node's disk: its usual flush latency, and how fast its free space shrinks.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::recent::{RecentFigures, Timing};
 
-/// Samples that are kept: an hour of them.
+/// The number of samples that are kept, which covers one hour.
 const SAMPLES_MAX: usize = 360;
-/// A flush is slow from this time on if it also takes `SLOW_FACTOR` times the usual.
-const SLOW_US: u64 = 15_000;
-const SLOW_FACTOR: u64 = 8;
-/// A flush is slow from this time on, whatever is usual.
-const ALWAYS_SLOW_US: u64 = 100_000;
-/// Fewer flushes say nothing about a disk, unless they take `STALL_US`.
+/// The latency from which a flush is slow, provided that it is also [`SLOW_FACTOR`] times the usual
+/// latency.
+const SLOW_US/*>SLOW_FLUSH_US_MIN*/: u64 = 15_000;
+/// The multiple of the usual latency from which a flush is unusual.
+const SLOW_FACTOR/*>SLOW_FLUSH_FACTOR*/: u64 = 8;
+/// The latency from which a flush is slow regardless of the usual latency.
+const ALWAYS_SLOW_US/*>ALWAYS_SLOW_FLUSH_US*/: u64 = 100_000;
+/// The number of flushes needed to call a disk slow, unless they take [`STALL_US`].
 const FLUSHES_MIN: u64 = 5;
-const STALL_US: u64 = 1_000_000;
-/// A sudden growth is measured over so many seconds.
-const SHORT_SECONDS: u64 = 20;
-/// A slow growth needs so many seconds of history.
-const LONG_SECONDS_MIN: u64 = 600;
-/// A disk is in trouble if it is full within these times: by a sudden growth, by a slow one, or while it uses up space
-/// that was freed. The less a pace says about the future, the shorter its time.
-const SUDDEN_SECONDS_MAX: u64 = 6 * 3_600;
-const STEADY_SECONDS_MAX: u64 = 24 * 3_600;
-const REFILL_SECONDS_MAX: u64 = 3_600;
+/// The latency from which a single flush is enough to call a disk slow.
+const STALL_US/*>STALLED_FLUSH_US*/: u64 = 1_000_000;
+/// The period over which a sudden growth of disk usage is measured.
+const SHORT_SECONDS/*>SHORT_WINDOW_SECONDS*/: u64 = 20;
+/// The length of history needed to measure a slow, steady growth of disk usage.
+const LONG_SECONDS_MIN/*>STEADY_HISTORY_SECONDS_MIN*/: u64 = 600;
+/// The time within which a sudden growth must fill the disk to cause a hint. The less reliably a
+/// rate predicts the future, the shorter its horizon.
+const SUDDEN_SECONDS_MAX/*>SUDDEN_HORIZON_SECONDS*/: u64 = 6 * 3_600;
+/// The time within which a steady growth must fill the disk to cause a hint.
+const STEADY_SECONDS_MAX/*>STEADY_HORIZON_SECONDS*/: u64 = 24 * 3_600;
+/// The time within which a disk that is reusing freed space must fill up to cause a hint.
+const REFILL_SECONDS_MAX/*>REFILL_HORIZON_SECONDS*/: u64 = 3_600;
 
-/// The medians of flushes while the disk was not slow, the oldest first. So a slow disk never becomes usual.
+/// Samples of the median flush latency in microseconds, oldest first. Slow samples are left out, so
+/// a slow disk never becomes the baseline.
 #[derive(Default)]
-pub(crate) struct Flushes(VecDeque<u64>);
+pub(crate) struct Flushes/*>FlushBaseline*/(VecDeque<u64>);
 
 impl Flushes {
+    /// Adds the median of `flush` to the baseline, unless it is slow or there was no flush.
     pub(crate) fn sample(&mut self, flush: Timing) {
         if flush.count > 0 && !is_long(flush.p50_us, self.usual_us()) {
             if self.0.len() == SAMPLES_MAX {
@@ -38,6 +45,8 @@ impl Flushes {
         }
     }
 
+    /// Returns the usual flush latency, which is the median of the samples, or `None` without
+    /// samples.
     pub(crate) fn usual_us(&self) -> Option<u64> {
         let mut sorted = Vec::from(self.0.clone());
         sorted.sort_unstable();
@@ -45,128 +54,145 @@ impl Flushes {
     }
 }
 
-/// How long a flush takes, if the disk is slow. The mean finds a disk that does a few fast flushes between its stalls.
-pub(super) fn slow_flush_us(figures: &RecentFigures) -> Option<u64> {
-    let Timing { count, p50_us, .. } = figures.flush;
-    let is_known = count >= FLUSHES_MIN || count > 0 && p50_us >= STALL_US;
-    let median = Some(p50_us).filter(|us| is_long(*us, figures.usual_flush_us));
-    let mean = Some(figures.flush_mean_us).filter(|us| is_long(*us, None));
-    median.or(mean).filter(|_| is_known)
+/// Returns the flush latency if the disk is slow. Checks the median first, and then the mean, which
+/// reveals a disk that does a few fast flushes between its stalls.
+pub(super) fn slow_flush_us(metrics: &RecentFigures) -> Option<u64> {
+    let Timing { count, p50_us, .. } = metrics.flush;
+    let is_significant = count >= FLUSHES_MIN || count > 0 && p50_us >= STALL_US;
+    let median = Some(p50_us).filter(|us| is_long(*us, metrics.usual_flush_us));
+    let mean = Some(metrics.flush_mean_us).filter(|us| is_long(*us, None));
+    median.or(mean).filter(|_| is_significant)
 }
 
-fn is_long(us: u64, usual_us: Option<u64>) -> bool {
-    let is_unusual = usual_us.is_some_and(|usual| us >= usual * SLOW_FACTOR);
-    us >= ALWAYS_SLOW_US || us >= SLOW_US && is_unusual
+/// Returns whether a flush latency is slow, either in itself or compared with the usual latency.
+fn is_long/*>is_slow_flush*/(latency_us: u64, usual_us: Option<u64>) -> bool {
+    let is_unusual = usual_us.is_some_and(|usual| latency_us >= usual * SLOW_FACTOR);
+    latency_us >= ALWAYS_SLOW_US || latency_us >= SLOW_US && is_unusual
 }
 
-/// How a disk fills.
+/// A prediction of when a disk will be full, with the likely cause.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Forecast {
-    /// None if it doesn't fill.
+pub(crate) struct Forecast/*>DiskForecast*/ {
+    /// The time until only the reserve is free, or `None` if the disk is not filling up.
     pub(crate) full_in_seconds: Option<u64>,
-    /// That is soon enough for a hint.
-    pub(crate) is_soon: bool,
-    /// The topic that grows fastest, with its bytes per second. None if other files take most of the new space.
-    pub(crate) fastest: Option<(String, u64)>,
+    /// Whether the disk will be full soon enough to cause a hint.
+    pub(crate) is_soon/*>is_full_soon*/: bool,
+    /// The fastest-growing topic, with its growth in bytes per second. `None` if other files cause
+    /// most of the growth.
+    pub(crate) fastest/*>fastest_topic*/: Option<(String, u64)>,
 }
 
-/// Retention frees space in steps, and between two steps every disk seems to fill. So a disk only fills as fast as it
-/// sinks below the lowest free space of the hour before. Space that was freed only once is no such step.
+/// Tracks free space and topic sizes, to forecast when a disk will be full.
+///
+/// Retention frees space in steps, and between two steps every disk seems to fill up. So the fill
+/// rate counts only how fast free space falls below its minimum of the preceding hour. Space that
+/// was freed only once is not treated as such a step.
 #[derive(Default)]
-pub(crate) struct Space {
-    /// Seconds with the lowest free bytes since the sample before, the oldest first.
-    lows: VecDeque<(u64, u64)>,
+pub(crate) struct Space/*>DiskSpaceTracker*/ {
+    /// The samples of free space, oldest first: each sample's second, and the lowest free bytes
+    /// since the previous sample.
+    lows/*>free_minima*/: VecDeque<(u64, u64)>,
     /// The lowest free bytes since the last sample.
-    low: Option<u64>,
-    /// Seconds with the size of each topic, the oldest first: just enough to cover `SHORT_SECONDS`.
-    sizes: VecDeque<(u64, BTreeMap<String, u64>)>,
+    low/*>current_minimum*/: Option<u64>,
+    /// The samples of all topics' sizes, each with its second, oldest first. Just enough are kept
+    /// to cover [`SHORT_SECONDS`].
+    sizes/*>topic_sizes*/: VecDeque<(u64, BTreeMap<String, u64>)>,
 }
 
 impl Space {
-    pub(crate) fn sample(&mut self, second: u64, figures: &RecentFigures) {
-        if figures.disk.total_bytes == 0 {
+    /// Stores a sample of the free space and the topic sizes, unless the disk's size is still
+    /// unknown.
+    pub(crate) fn sample(&mut self, second: u64, metrics: &RecentFigures) {
+        if metrics.disk.total_bytes == 0 {
             return;
         }
         if self.lows.len() == SAMPLES_MAX {
             self.lows.pop_front();
         }
-        let free = figures.disk.usable_bytes();
-        let low = self.low.take().map_or(free, |low| low.min(free));
-        self.lows.push_back((second, low));
-        let sizes = figures.topics.iter();
+        let free_bytes = metrics.disk.usable_bytes();
+        let minimum = self.low.take().map_or(free_bytes, |minimum| minimum.min(free_bytes));
+        self.lows.push_back((second, minimum));
+        let sizes = metrics.topics.iter();
         let sizes = sizes.map(|topic| (topic.name.clone(), topic.size_bytes));
         self.sizes.push_back((second, sizes.collect()));
-        let is_old = |(then, _): &(u64, _)| second - then >= SHORT_SECONDS;
+        let is_old = |(sampled_at, _): &(u64, _)| second - sampled_at >= SHORT_SECONDS;
         while self.sizes.get(1).is_some_and(is_old) {
             self.sizes.pop_front();
         }
     }
 
-    /// Called every second.
-    pub(crate) fn forecast(&mut self, second: u64, figures: &RecentFigures) -> Forecast {
-        if figures.disk.total_bytes == 0 {
+    /// Records the current free space, and predicts when the disk will be full. Call it every
+    /// second.
+    pub(crate) fn forecast(&mut self, second: u64, metrics: &RecentFigures) -> Forecast {
+        if metrics.disk.total_bytes == 0 {
             return Forecast::default();
         }
-        let free = figures.disk.usable_bytes();
-        self.low = Some(self.low.map_or(free, |low| low.min(free)));
-        let (gained, fastest) = self.growth(second, figures);
-        let sinks = self.sinking(second, SHORT_SECONDS, free);
-        let known = self.lows.front().map_or(0, |(then, _)| second - then);
-        let steady = if known >= LONG_SECONDS_MIN {
-            self.sinking(second, known / 2, free)
+        let free_bytes = metrics.disk.usable_bytes();
+        self.low = Some(self.low.map_or(free_bytes, |minimum| minimum.min(free_bytes)));
+        let (topic_growth_rate, fastest) = self.growth(second, metrics);
+        let sudden_rate = self.sinking(second, SHORT_SECONDS, free_bytes);
+        let history_seconds = self.lows.front().map_or(0, |(sampled_at, _)| second - sampled_at);
+        let steady_rate = if history_seconds >= LONG_SECONDS_MIN {
+            self.sinking(second, history_seconds / 2, free_bytes)
         } else {
             0
         };
         let forecasts = [
-            // Files are allocated in large steps, and other programs write in bursts. Neither is a trend.
-            (sinks.min(gained * 2), SUDDEN_SECONDS_MAX),
-            (steady, STEADY_SECONDS_MAX),
-            (self.refilling(second, free).min(gained), REFILL_SECONDS_MAX),
+            // Files are allocated in large steps, and other programs write in bursts. Neither is a
+            // trend, so the rate is capped at twice the growth of the topics.
+            (sudden_rate.min(topic_growth_rate * 2), SUDDEN_SECONDS_MAX),
+            (steady_rate, STEADY_SECONDS_MAX),
+            (self.refilling(second, free_bytes).min(topic_growth_rate), REFILL_SECONDS_MAX),
         ];
         let forecasts = forecasts
             .iter()
-            .filter_map(|(pace, soon)| Some((free.checked_div(*pace)?, *soon)));
+            .filter_map(|(rate, horizon)| Some((free_bytes.checked_div(*rate)?, *horizon)));
         Forecast {
-            full_in_seconds: forecasts.clone().map(|(left, _)| left).min(),
-            is_soon: forecasts.clone().any(|(left, soon)| left <= soon),
-            fastest: fastest.filter(|_| gained * 2 >= steady),
+            full_in_seconds: forecasts.clone().map(|(seconds_left, _)| seconds_left).min(),
+            is_soon: forecasts.clone().any(|(seconds_left, horizon)| seconds_left <= horizon),
+            // Blame a topic only if topics account for at least half of the steady growth.
+            fastest: fastest.filter(|_| topic_growth_rate * 2 >= steady_rate),
         }
     }
 
-    /// The bytes per second at which freed space is used up again. 0 if about as much is freed again and again.
-    fn refilling(&self, second: u64, free: u64) -> u64 {
-        let lows = || self.lows.iter().map(|(_, low)| *low);
-        let room = free.saturating_sub(lows().min().unwrap_or(free));
-        let pairs = lows().zip(lows().skip(1));
-        let mut rises: Vec<bool> = pairs.map(|(one, next)| next > one + room / 4).collect();
+    /// Returns the bytes per second at which freed space is being used up again. Returns 0 if a
+    /// similar amount is freed repeatedly, as retention does.
+    fn refilling/*>refill_rate*/(&self, second: u64, free_bytes: u64) -> u64 {
+        let minima = || self.lows.iter().map(|(_, minimum)| *minimum);
+        let freed_bytes = free_bytes.saturating_sub(minima().min().unwrap_or(free_bytes));
+        let pairs = minima().zip(minima().skip(1));
+        // A rise by more than a quarter of the freed space counts as a deletion.
+        let mut rises: Vec<bool> = pairs.map(|(previous, next)| next > previous + freed_bytes / 4).collect();
         // One deletion may take several samples.
         rises.dedup();
-        if room == 0 || rises.iter().filter(|rises| **rises).count() > 1 {
+        if freed_bytes == 0 || rises.iter().filter(|rises| **rises).count() > 1 {
             return 0;
         }
-        let recent = self.lows.iter().map(|(then, low)| (second - then, low));
+        let recent = self.lows.iter().map(|(sampled_at, minimum)| (second - sampled_at, minimum));
         let recent = recent.filter(|(age, _)| (SHORT_SECONDS..=3 * SHORT_SECONDS).contains(age));
-        let paces = recent.map(|(age, low)| low.saturating_sub(free) / age);
-        paces.max().unwrap_or(0)
+        let rates = recent.map(|(age, minimum)| minimum.saturating_sub(free_bytes) / age);
+        rates.max().unwrap_or(0)
     }
 
-    /// The bytes per second by which `free` is below all that was seen until `span` seconds ago.
-    fn sinking(&self, second: u64, span: u64, free: u64) -> u64 {
-        let before = self.lows.iter().filter(|(then, _)| second - then >= span);
-        let lowest = before.clone().map(|(_, low)| *low).min();
-        let last = before.map(|(then, _)| *then).max();
-        let both = lowest.zip(last);
-        both.map_or(0, |(low, then)| low.saturating_sub(free) / (second - then))
+    /// Returns the bytes per second at which free space has fallen below the minimum of all samples
+    /// that are at least `span_seconds` old.
+    fn sinking/*>fill_rate*/(&self, second: u64, span_seconds: u64, free_bytes: u64) -> u64 {
+        let old_samples = self.lows.iter().filter(|(sampled_at, _)| second - sampled_at >= span_seconds);
+        let lowest = old_samples.clone().map(|(_, minimum)| *minimum).min();
+        let last = old_samples.map(|(sampled_at, _)| *sampled_at).max();
+        let baseline = lowest.zip(last);
+        baseline.map_or(0, |(minimum, sampled_at)| minimum.saturating_sub(free_bytes) / (second - sampled_at))
     }
 
-    /// The bytes per second that all topics gain, and the topic that gains most.
-    fn growth(&self, second: u64, figures: &RecentFigures) -> (u64, Option<(String, u64)>) {
-        let Some((then, before)) = self.sizes.front().filter(|(then, _)| *then < second) else {
+    /// Returns the total growth of all topics in bytes per second, and the fastest-growing topic
+    /// with its rate.
+    fn growth/*>topic_growth*/(&self, second: u64, metrics: &RecentFigures) -> (u64, Option<(String, u64)>) {
+        let Some((sampled_at, old_sizes)) = self.sizes.front().filter(|(sampled_at, _)| *sampled_at < second) else {
             return (0, None);
         };
-        let rates = figures.topics.iter().map(|topic| {
-            let was = before.get(&topic.name).copied().unwrap_or(0);
-            let rate = topic.size_bytes.saturating_sub(was) / (second - then);
+        let rates = metrics.topics.iter().map(|topic| {
+            let old_size = old_sizes.get(&topic.name).copied().unwrap_or(0);
+            let rate = topic.size_bytes.saturating_sub(old_size) / (second - sampled_at);
             (rate, &topic.name)
         });
         let fastest = rates.clone().max().filter(|(rate, _)| *rate > 0);

@@ -1,85 +1,98 @@
-//! What is usual for each consumer group: how long it pauses between commits, and where its lag is heading.
+//! Tracks each consumer group's usual pause between commits, and the trend of its lag.
 //!
-//! A node knows only what a group has committed, not what it has read. Between two commits every lag seems to grow. So
-//! a trend goes from commit to commit, unless a commit is overdue.
+//! A node knows only what a group has committed, not what it has read. Between two commits, every
+//! lag seems to grow. So the trend is measured from commit to commit, unless a commit is overdue.
 
 use std::collections::{HashMap, VecDeque};
 
 use crate::recent::Group;
 
-/// A trend is measured over at least so many seconds.
+/// The shortest period over which the trend of a lag is measured.
 const TREND_SECONDS_MIN: u64 = 20;
-/// A smaller lag only rises and falls with the commits.
-const KEEPS_UP_SECONDS: u64 = 10;
-/// A group may lag by twice its usual pause, within these bounds.
-const LAG_SECONDS_MIN: u64 = 30;
-const LAG_SECONDS_MAX: u64 = 600;
-/// Members may lag by so much until two commits have shown their pause.
-const NEW_LAG_SECONDS_MAX: u64 = 300;
-/// A group without members that lags by more than this is no longer in use.
-const ABANDONED_SECONDS: u64 = 86_400;
-/// A lag of fewer records that doesn't grow may be the markers of transactions, which no consumer commits.
-const STANDING_RECORDS_MIN: u64 = 1_000;
-const GROWING_RECORDS_MIN: u64 = 10;
-/// How long a group's longest pause is remembered.
-const USUAL_KEPT_SECONDS: u64 = 3_600;
+/// The lag below which the trend counts as steady. Such a lag only rises and falls with the
+/// commits.
+const KEEPS_UP_SECONDS/*>CAUGHT_UP_LAG_SECONDS*/: u64 = 10;
+/// The lower bound of a group's allowed lag, which is twice its longest recent pause between
+/// commits.
+const LAG_SECONDS_MIN/*>ALLOWED_LAG_SECONDS_MIN*/: u64 = 30;
+/// The upper bound of a group's allowed lag, however rarely it commits.
+const LAG_SECONDS_MAX/*>ALLOWED_LAG_SECONDS_MAX*/: u64 = 600;
+/// The allowed lag of a group with members, until two commits have shown how long it pauses.
+const NEW_LAG_SECONDS_MAX/*>INITIAL_ALLOWED_LAG_SECONDS*/: u64 = 300;
+/// The lag above which a group without members counts as unused, and gets no hint.
+const ABANDONED_SECONDS/*>ABANDONED_LAG_SECONDS*/: u64 = 86_400;
+/// The smallest constant lag that causes a hint. A smaller lag may consist of transaction markers,
+/// which no consumer commits.
+const STANDING_RECORDS_MIN/*>CONSTANT_LAG_RECORDS_MIN*/: u64 = 1_000;
+/// The smallest lag that causes a hint if it grows, or if a commit is overdue.
+const GROWING_RECORDS_MIN/*>GROWING_LAG_RECORDS_MIN*/: u64 = 10;
+/// The time for which a group's longest pause between commits is remembered.
+const USUAL_KEPT_SECONDS/*>PAUSE_RETENTION_SECONDS*/: u64 = 3_600;
 
-/// By group id. It has only the groups of the latest figures.
+/// The lag history of each consumer group in the latest metrics, by group id.
 #[derive(Default)]
-pub(crate) struct Lags(HashMap<String, Lag>);
+pub(crate) struct Lags/*>LagHistories*/(HashMap<String, Lag>);
 
+/// The recent lag and commit pattern of one consumer group.
 #[derive(Default)]
-struct Lag {
-    /// Seconds with the lag in records and in seconds, the oldest first: just enough for a trend.
+struct Lag/*>LagHistory*/ {
+    /// Samples of `(second, lag in records, lag in seconds)`, oldest first. Just enough are kept
+    /// for a trend.
     samples: VecDeque<(u64, u64, u64)>,
-    /// As the figures before have said.
+    /// The group's `last_commit_ms` at the previous observation.
     last_commit_ms: Option<i64>,
+    /// The group's `uncommitted_seconds` at the previous observation.
     uncommitted_seconds: u64,
-    /// The second of the last commit that was seen.
-    committed: Option<u64>,
-    /// The lag in records after that commit, or when the group was first seen.
-    records_left: u64,
-    /// The longest pause between two commits, with the second in which it ended.
-    pause: Option<(u64, u64)>,
+    /// The second in which the last commit was observed.
+    committed/*>last_commit_second*/: Option<u64>,
+    /// The lag in records after the last commit, or when the group was first observed.
+    records_left/*>lag_after_commit*/: u64,
+    /// The longest recent pause between two commits in seconds, and the second in which it ended.
+    pause/*>longest_pause*/: Option<(u64, u64)>,
 }
 
 impl Lags {
-    /// Called every second. Gives each group its trend.
+    /// Records each group's lag, fills in its trend, and drops the history of all other groups.
+    /// Call it every second.
     pub(crate) fn observe(&mut self, second: u64, groups: &mut [Group]) {
-        let mut before = std::mem::take(&mut self.0);
+        let mut previous = std::mem::take(&mut self.0);
         for group in groups {
-            let known = before.remove_entry(&group.id);
-            let (id, mut lag) = known.unwrap_or_else(|| (group.id.clone(), Lag::new(group)));
-            lag.observe(second, group);
-            group.trend_records_per_minute = lag.trend();
-            self.0.insert(id, lag);
+            let existing = previous.remove_entry(&group.id);
+            let (id, mut history) = existing.unwrap_or_else(|| (group.id.clone(), Lag::new(group)));
+            history.observe(second, group);
+            group.trend_records_per_minute = history.trend();
+            self.0.insert(id, history);
         }
     }
 
-    pub(super) fn is_overdue(&self, group: &Group) -> bool {
+    /// Returns whether the group has gone without a commit for at least its allowed lag, while
+    /// records were waiting.
+    pub(super) fn is_overdue/*>is_commit_overdue*/(&self, group: &Group) -> bool {
         self.0
             .get(&group.id)
-            .is_some_and(|lag| lag.is_overdue(group))
+            .is_some_and(|history| history.is_overdue(group))
     }
 
+    /// Returns whether the group should get a hint: it has reached its allowed lag, and has stopped
+    /// committing or is not catching up. Abandoned groups are exempt.
     pub(super) fn is_lagging(&self, group: &Group) -> bool {
-        let Some(lag) = self.0.get(&group.id) else {
+        let Some(history) = self.0.get(&group.id) else {
             return false;
         };
         let is_abandoned = group.members == Some(0) && group.lag_seconds > ABANDONED_SECONDS;
         // A group without members may have left its backlog on purpose.
-        let excused = match group.members {
-            Some(0) => lag.records_left,
+        let tolerated_records = match group.members {
+            Some(0) => history.records_left,
             _ => 0,
         };
         let has_stopped =
-            lag.is_overdue(group) && group.lag_records >= excused + GROWING_RECORDS_MIN;
+            history.is_overdue(group) && group.lag_records >= tolerated_records + GROWING_RECORDS_MIN;
         let stays_behind = match group.trend_records_per_minute {
             Some(1..) => group.lag_records >= GROWING_RECORDS_MIN,
             Some(0) => group.lag_records >= STANDING_RECORDS_MIN && group.members != Some(0),
             _ => false,
         };
-        group.lag_seconds >= lag.allowed_seconds(group)
+        group.lag_seconds >= history.allowed_seconds(group)
             && (has_stopped || stays_behind)
             && !is_abandoned
     }
@@ -94,35 +107,41 @@ impl Lag {
         }
     }
 
+    /// Updates the commit pattern from the group's latest metrics, and samples its lag unless the
+    /// group is between two regular commits.
     fn observe(&mut self, second: u64, group: &Group) {
-        let waited = std::mem::replace(&mut self.uncommitted_seconds, group.uncommitted_seconds);
-        let before = std::mem::replace(&mut self.last_commit_ms, group.last_commit_ms);
-        // Members commit at different times. Only the commit counts that ends the longest wait.
+        let waited_seconds = std::mem::replace(&mut self.uncommitted_seconds, group.uncommitted_seconds);
+        let previous_commit_ms = std::mem::replace(&mut self.last_commit_ms, group.last_commit_ms);
+        // Members commit at different times. Count only the commit that ends the longest wait.
         let has_committed =
-            before != group.last_commit_ms && group.uncommitted_seconds <= waited.max(1);
+            previous_commit_ms != group.last_commit_ms && group.uncommitted_seconds <= waited_seconds.max(1);
         if has_committed {
-            let since = self.committed.replace(second);
-            let pause = since.map(|then| (waited.max(second - then), second));
-            let kept = self
+            let previous_commit_second = self.committed.replace(second);
+            let pause = previous_commit_second.map(|earlier| (waited_seconds.max(second - earlier), second));
+            let unexpired_pause = self
                 .pause
-                .filter(|(_, then)| second - then < USUAL_KEPT_SECONDS);
-            (self.pause, self.records_left) = (kept.max(pause), group.lag_records);
+                .filter(|(_, earlier)| second - earlier < USUAL_KEPT_SECONDS);
+            self.pause = unexpired_pause.max(pause);
+            self.records_left = group.lag_records;
         }
         if has_committed || group.uncommitted_seconds == 0 || self.is_overdue(group) {
-            // The group has turned to older records, as in a new topic. That step is no trend.
-            self.samples.retain(|(then, _, was)| {
-                group.lag_seconds < was + (second - then) + LAG_SECONDS_MIN
+            // If the lag has aged much faster than time has passed, the group has switched to older
+            // records, as in a new topic. That jump is not a trend, so drop the samples before it.
+            self.samples.retain(|(earlier, _, old_lag_seconds)| {
+                group.lag_seconds < old_lag_seconds + (second - earlier) + LAG_SECONDS_MIN
             });
             self.samples
                 .push_back((second, group.lag_records, group.lag_seconds));
-            let is_old = |(then, ..): &(u64, u64, u64)| second - then >= TREND_SECONDS_MIN;
+            let is_old = |(earlier, ..): &(u64, u64, u64)| second - earlier >= TREND_SECONDS_MIN;
             while self.samples.get(1).is_some_and(is_old) {
                 self.samples.pop_front();
             }
         }
     }
 
-    fn allowed_seconds(&self, group: &Group) -> u64 {
+    /// Returns the lag from which the group can get a hint: twice its longest recent pause between
+    /// commits, within bounds.
+    fn allowed_seconds/*>allowed_lag_seconds*/(&self, group: &Group) -> u64 {
         match (self.pause, group.members) {
             (Some((pause, _)), _) => (2 * pause).clamp(LAG_SECONDS_MIN, LAG_SECONDS_MAX),
             (None, Some(1..)) => NEW_LAG_SECONDS_MAX,
@@ -130,19 +149,20 @@ impl Lag {
         }
     }
 
-    fn is_overdue(&self, group: &Group) -> bool {
+    fn is_overdue/*>is_commit_overdue*/(&self, group: &Group) -> bool {
         group.uncommitted_seconds >= self.allowed_seconds(group)
     }
 
-    /// In records per minute.
-    fn trend(&self) -> Option<i64> {
-        let (then, was, was_seconds) = *self.samples.front()?;
-        let (now, records, seconds) = *self.samples.back()?;
-        let span = Some(now - then).filter(|span| *span >= TREND_SECONDS_MIN)?;
-        if was_seconds.max(seconds) < KEEPS_UP_SECONDS {
+    /// Returns the rate at which the lag changes, or `None` if the samples cover too short a
+    /// period.
+    fn trend/*>trend_records_per_minute*/(&self) -> Option<i64> {
+        let (start, old_records, old_seconds) = *self.samples.front()?;
+        let (end, records, seconds) = *self.samples.back()?;
+        let span = Some(end - start).filter(|span| *span >= TREND_SECONDS_MIN)?;
+        if old_seconds.max(seconds) < KEEPS_UP_SECONDS {
             return Some(0);
         }
-        let change = i128::from(records) - i128::from(was);
+        let change = i128::from(records) - i128::from(old_records);
         i64::try_from(change * 60 / i128::from(span)).ok()
     }
 }

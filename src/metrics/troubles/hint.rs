@@ -1,42 +1,47 @@
-//! One sentence that says what is wrong and who causes it, and when such a sentence is shown.
+//! Hints, which describe a problem and its cause in one sentence, and the delays with which they
+//! begin and end.
 
 use serde::{Deserialize, Serialize};
 
 use crate::mirror::MirrorState;
 
-/// A rule must hold for so long before its hint is shown. A burst is no news.
-const BEGIN_SECONDS: u64 = 10;
-/// A hint stays for so long after its rule has last held, so that it doesn't flicker.
-const END_SECONDS: u64 = 15;
+/// The time for which a rule must hold before its hint is shown, so that a burst causes no hint.
+const BEGIN_SECONDS/*>BEGIN_DELAY_SECONDS*/: u64 = 10;
+/// The time for which a hint stays after its rule last held, so that it doesn't flicker.
+const END_SECONDS/*>END_DELAY_SECONDS*/: u64 = 15;
 
+/// A one-sentence diagnosis for operators, with the node, topic, group or client that it concerns.
 /// A hint never makes a cluster unhealthy.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hint {
-    /// One of the constants of this type. Programs read it.
+    /// The machine-readable kind: one of the constants of this type, such as [`Self::SLOW_DISK`].
     pub kind: String,
     pub node: Option<i32>,
     pub core: Option<u16>,
     pub topic: Option<String>,
     pub partition: Option<i32>,
     pub group: Option<String>,
+    /// The `client.id` that the hint concerns.
     pub client: Option<String>,
-    /// When it began, in milliseconds since 1970 by the clock of the node that found it.
+    /// The time at which the problem began, in milliseconds since 1970 on the node that detected
+    /// it.
     pub since_ms: Option<i64>,
-    /// Until a disk is full.
+    /// The time until the disk is full, for [`Self::DISK_FILLING`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<u64>,
     pub message: String,
-    /// The message for a viewer who may not know of `topic`. Such a viewer gets no hint if there is none.
+    /// The message for a viewer who may not describe `topic`. If it is `None`, such a viewer
+    /// doesn't get the hint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub without_topic: Option<String>,
 }
 
-/// For the log.
+/// The beginning or end of a hint, to be logged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HintChange {
     Began(Hint),
-    /// As it was last.
+    /// The hint no longer applies. Holds its last version.
     Ended(Hint),
 }
 
@@ -45,16 +50,22 @@ impl Hint {
     pub const QUORUM_LOST: &str = "quorum_lost";
     pub const SLOW_DISK: &str = "slow_disk";
     pub const DISK_FILLING: &str = "disk_filling";
+    /// The kind of hint about background disk work that falls behind.
     pub const GROWING_BACKLOG: &str = "growing_backlog";
+    /// The kind of hint about an overloaded core, or about a partition that gets most of its
+    /// topic's writes.
     pub const HOT_CORE: &str = "hot_core";
     pub const TINY_BATCHES: &str = "tiny_batches";
     pub const LAGGING_GROUP: &str = "lagging_group";
+    /// The kind of hint for [`MirrorState::Silent`]: no mirror process reports progress.
     pub const MIRROR_SILENT: &str = "mirror_silent";
     pub const MIRROR_STOPPED: &str = "mirror_stopped";
+    /// The kind of hint about records that the source has beyond the promotion offset.
     pub const MIRROR_STRANDED: &str = "mirror_stranded";
 
-    /// None if the state is no trouble. Health has a warning of the same kind.
-    pub fn kind_of_mirror(state: MirrorState) -> Option<&'static str> {
+    /// Returns the kind of hint for a mirror's state, or `None` if the state is not a problem. The
+    /// health check has a warning of the same kind.
+    pub fn kind_of_mirror/*>kind_for_mirror_state*/(state: MirrorState) -> Option<&'static str> {
         match state {
             MirrorState::Silent => Some(Self::MIRROR_SILENT),
             MirrorState::Stopped => Some(Self::MIRROR_STOPPED),
@@ -63,7 +74,8 @@ impl Hint {
         }
     }
 
-    /// The topic of such a hint is its subject. That of other hints is a cause, which may change.
+    /// Returns whether the hint concerns a mirror. The topic identifies such a hint. In other
+    /// hints, the topic is only a cause and may change.
     pub fn is_about_mirror(&self) -> bool {
         self.kind.starts_with("mirror_")
     }
@@ -76,42 +88,49 @@ impl Hint {
         }
     }
 
-    /// Whether both are about the same trouble, although their numbers may differ.
-    pub fn is_same(&self, other: &Self) -> bool {
+    /// Returns whether both hints describe the same problem, although their numbers may differ.
+    pub fn is_same/*>is_same_problem*/(&self, other: &Self) -> bool {
         (&self.kind, self.node, self.core) == (&other.kind, other.node, other.core)
             && (&self.group, &self.client) == (&other.group, &other.client)
             && (!self.is_about_mirror() || self.topic == other.topic)
     }
 }
 
-/// The hints of one node, each with the seconds in which its rule first and last held.
+/// Debounces a node's hints: each begins only after its rule has held for a while, and ends with a
+/// delay.
 #[derive(Default)]
-pub(crate) struct Hints(Vec<Watched>);
+pub(crate) struct Hints/*>HintTracker*/(Vec<Watched>);
 
-struct Watched {
+/// A hint with the period in which its rule has held.
+struct Watched/*>TrackedHint*/ {
     hint: Hint,
-    first: u64,
-    last: u64,
-    is_shown: bool,
+    /// The second in which the rule first held.
+    first/*>first_second*/: u64,
+    /// The second in which the rule last held.
+    last/*>last_second*/: u64,
+    /// Whether the rule has held long enough for the hint to be shown.
+    is_shown/*>is_active*/: bool,
 }
 
 impl Hints {
-    /// `found` is what the rules say at this second, which is `wall_ms` by the node's clock.
+    /// Records the hints whose rules hold at `second`, and returns those that begin or end as a
+    /// result. `wall_ms` is the same moment on the node's wall clock.
     pub(crate) fn update(
         &mut self,
-        found: Vec<Hint>,
+        detected: Vec<Hint>,
         second: u64,
         wall_ms: i64,
     ) -> Vec<HintChange> {
         let mut changes = Vec::new();
-        // A hint that is not shown yet starts over if its rule pauses.
+        // A hint that is not active yet starts over if its rule stops holding.
         self.0
-            .retain(|known| known.is_shown || found.iter().any(|hint| hint.is_same(&known.hint)));
-        for mut hint in found {
-            match self.0.iter_mut().find(|known| known.hint.is_same(&hint)) {
-                Some(known) => {
-                    hint.since_ms = known.hint.since_ms;
-                    (known.hint, known.last) = (hint, second);
+            .retain(|tracked| tracked.is_shown || detected.iter().any(|hint| hint.is_same(&tracked.hint)));
+        for mut hint in detected {
+            match self.0.iter_mut().find(|tracked| tracked.hint.is_same(&hint)) {
+                Some(tracked) => {
+                    hint.since_ms = tracked.hint.since_ms;
+                    tracked.hint = hint;
+                    tracked.last = second;
                 }
                 None => {
                     hint.since_ms = Some(wall_ms);
@@ -124,22 +143,23 @@ impl Hints {
                 }
             }
         }
-        self.0.retain_mut(|known| {
-            if !known.is_shown && second - known.first >= BEGIN_SECONDS {
-                known.is_shown = true;
-                changes.push(HintChange::Began(known.hint.clone()));
+        self.0.retain_mut(|tracked| {
+            if !tracked.is_shown && second - tracked.first >= BEGIN_SECONDS {
+                tracked.is_shown = true;
+                changes.push(HintChange::Began(tracked.hint.clone()));
             }
-            let has_ended = second - known.last >= END_SECONDS;
+            let has_ended = second - tracked.last >= END_SECONDS;
             if has_ended {
-                changes.push(HintChange::Ended(known.hint.clone()));
+                changes.push(HintChange::Ended(tracked.hint.clone()));
             }
             !has_ended
         });
         changes
     }
 
-    pub(crate) fn shown(&self) -> impl Iterator<Item = &Hint> {
-        let shown = self.0.iter().filter(|known| known.is_shown);
-        shown.map(|known| &known.hint)
+    /// Returns the hints that have begun and not yet ended.
+    pub(crate) fn shown/*>active*/(&self) -> impl Iterator<Item = &Hint> {
+        let active = self.0.iter().filter(|tracked| tracked.is_shown);
+        active.map(|tracked| &tracked.hint)
     }
 }

@@ -1,4 +1,4 @@
-//! What can be wrong, and the one rule by which a node finds each trouble.
+//! The problems that a node can detect, and the rule that detects each.
 
 mod backlogs;
 mod disk;

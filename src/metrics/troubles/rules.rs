@@ -1,4 +1,4 @@
-//! The rules by which a node finds its own troubles, each with its sentence.
+//! The rules by which a node detects its own problems, and the message of each hint.
 
 use super::backlogs::{Backlogs, GROWTH_MINUTES};
 use super::disk::{Forecast, slow_flush_us};
@@ -7,89 +7,101 @@ use super::hint::Hint;
 use crate::recent::{Client, Core, Group, RecentFigures};
 use crate::words::{bytes, count, counted, micros, name, seconds, trend};
 
-const HOT_PERCENT: u8 = 80;
-/// A partition is hot if it takes so much of its topic's writes, unless that costs next to nothing.
-const SKEWED_PERCENT: u8 = 80;
+/// The utilization from which a core is hot.
+const HOT_PERCENT/*>HOT_CORE_PERCENT*/: u8 = 80;
+/// The share of its topic's writes from which a partition is hot, unless its load is negligible.
+const SKEWED_PERCENT/*>SKEWED_WRITES_PERCENT*/: u8 = 80;
+/// The write rate below which a partition's skew causes no hint.
 const SKEWED_BYTES_PER_SECOND_MIN: u64 = 500_000;
-const WARM_PERCENT: u8 = 10;
-/// A topic or a partition with less of a core is not the cause.
-const CULPRIT_PERCENT: u8 = 40;
+/// The core utilization below which a partition's skew causes no hint.
+const WARM_PERCENT/*>SKEWED_CORE_PERCENT_MIN*/: u8 = 10;
+/// The share of a core's work from which a topic or partition is named as the cause.
+const CULPRIT_PERCENT/*>CAUSE_SHARE_PERCENT_MIN*/: u8 = 40;
+/// The disk usage that causes a hint even if it doesn't grow.
 const NEARLY_FULL_PERCENT: u64 = 90;
-/// Fewer produce requests per second cost a node nothing worth telling.
-const TINY_PER_SECOND_MIN: u64 = 500;
-const TINY_BYTES: u64 = 1_024;
-/// What a connection sends per second at most with `linger.ms=5`.
-const LINGERING_PER_SECOND: u64 = 200;
+/// The rate of produce requests below which tiny batches cost too little to cause a hint.
+const TINY_PER_SECOND_MIN/*>TINY_REQUESTS_PER_SECOND_MIN*/: u64 = 500;
+/// The mean size below which a client's produce requests count as tiny.
+const TINY_BYTES/*>TINY_REQUEST_BYTES*/: u64 = 1_024;
+/// The highest rate of small produce requests that one connection sends with `linger.ms=5`.
+const LINGERING_PER_SECOND/*>LINGER_REQUESTS_PER_SECOND*/: u64 = 200;
 
-/// What a node knows in one second.
+/// The metrics and history against which the hint rules are evaluated each second.
 #[derive(Clone, Copy)]
-pub(crate) struct Evidence<'a> {
+pub(crate) struct Evidence/*>RuleInput*/<'a> {
     pub(crate) node: i32,
-    /// The size of the cluster.
-    pub(crate) nodes: usize,
-    pub(crate) figures: &'a RecentFigures,
+    /// The number of nodes in the cluster.
+    pub(crate) nodes/*>node_count*/: usize,
+    pub(crate) figures/*>metrics*/: &'a RecentFigures,
     pub(crate) forecast: &'a Forecast,
     pub(crate) lags: &'a Lags,
     pub(crate) backlogs: &'a Backlogs,
 }
 
-pub(super) fn slow_disk(seen: Evidence<'_>) -> Option<Hint> {
-    let node = seen.node;
-    let figures = seen.figures;
-    let produce = seen.figures.produce;
-    let flush_us = slow_flush_us(figures)?;
-    let usual = figures.usual_flush_us;
-    let usual = usual.map_or_else(String::new, |us| format!(", {} is usual", micros(us)));
+/// Returns a hint if the node's flushes are slow. The hint states whether producers are affected.
+pub(super) fn slow_disk/*>detect_slow_disk*/(input: Evidence<'_>) -> Option<Hint> {
+    let node = input.node;
+    let metrics = input.figures;
+    let produce = input.figures.produce;
+    let flush_us = slow_flush_us(metrics)?;
+    let usual = metrics.usual_flush_us;
+    let usual = usual.map_or_else(String::new, |us| format!(" (usually {})", micros(us)));
+    // Producers count as delayed if the median produce takes at least three quarters of a flush.
     let producers_wait = produce.count > 0 && produce.p50_us >= flush_us / 4 * 3;
-    let effect = match (producers_wait, seen.nodes) {
-        (false, 3..) => "the quorum hides it, so don't stop another node",
-        _ => "producers wait for it",
+    let impact = match (producers_wait, input.nodes) {
+        // From three nodes on, a quorum can commit without this node.
+        (false, 3..) => "other replicas hide the delay from producers, so don't stop another node",
+        _ => "this delays producers",
     };
-    let takes = micros(flush_us);
-    let message = format!("node {node}: the disk is slow, a flush takes {takes}{usual}; {effect}");
+    let latency = micros(flush_us);
+    let message = format!("node {node}: the disk is slow, a flush takes {latency}{usual}; {impact}");
     Some(Hint {
         node: Some(node),
         ..Hint::new(Hint::SLOW_DISK, message)
     })
 }
 
-pub(super) fn growing_backlog(seen: Evidence<'_>) -> Option<Hint> {
-    let backlog = seen.backlogs.growing()?;
+/// Returns a hint about the largest backlog of background work that keeps growing.
+pub(super) fn growing_backlog/*>detect_growing_backlog*/(input: Evidence<'_>) -> Option<Hint> {
+    let backlog = input.backlogs.growing()?;
     let message = format!(
-        "node {}: {} falls behind, its backlog has grown for {GROWTH_MINUTES} minutes to {}",
-        seen.node,
+        "node {}: background work ({}) is falling behind; its backlog has grown for {GROWTH_MINUTES} minutes to {}",
+        input.node,
         backlog.kind,
         bytes(backlog.bytes)
     );
     Some(Hint {
-        node: Some(seen.node),
+        node: Some(input.node),
         ..Hint::new(Hint::GROWING_BACKLOG, message)
     })
 }
 
-pub(super) fn disk_filling(seen: Evidence<'_>) -> Option<Hint> {
-    let node = seen.node;
-    let figures = seen.figures;
-    let forecast = seen.forecast;
-    let used = figures.disk.used_percent();
-    let free = figures.disk.usable_bytes();
-    let left = forecast.full_in_seconds.filter(|_| forecast.is_soon);
-    let state = match left {
-        _ if used >= 100 => "the disk is full".to_owned(),
-        Some(left) => format!("the disk is full in {}, {used} % is used", seconds(left)),
-        None if used >= NEARLY_FULL_PERCENT => {
-            format!("the disk is nearly full, {} is left", bytes(free))
+/// Returns a hint if the disk is full, nearly full, or forecast to be full soon. The hint names the
+/// topic that is the likely cause.
+pub(super) fn disk_filling/*>detect_disk_filling*/(input: Evidence<'_>) -> Option<Hint> {
+    let node = input.node;
+    let metrics = input.figures;
+    let forecast = input.forecast;
+    let used_percent = metrics.disk.used_percent();
+    let free_bytes = metrics.disk.usable_bytes();
+    let seconds_left = forecast.full_in_seconds.filter(|_| forecast.is_soon);
+    let state = match seconds_left {
+        _ if used_percent >= 100 => "the disk is full".to_owned(),
+        Some(seconds_left) => format!("the disk will be full in {}, {used_percent} % is used", seconds(seconds_left)),
+        None if used_percent >= NEARLY_FULL_PERCENT => {
+            format!("the disk is nearly full, {} is left", bytes(free_bytes))
         }
         None => return None,
     };
     let state = format!("node {node}: {state}");
-    let held: u64 = figures.topics.iter().map(|topic| topic.size_bytes).sum();
-    let largest = figures.topics.iter().max_by_key(|topic| topic.size_bytes);
+    let topic_bytes: u64 = metrics.topics.iter().map(|topic| topic.size_bytes).sum();
+    let largest = metrics.topics.iter().max_by_key(|topic| topic.size_bytes);
     let is_filling = forecast.is_soon;
-    let is_ours = held * 4 >= figures.disk.total_bytes;
-    // A topic that grows a little is not why other files have filled the disk.
-    let fastest = forecast.fastest.as_ref().filter(|_| is_filling || is_ours);
-    let (topic, cause) = match (fastest, largest.filter(|_| is_ours && !is_filling)) {
+    // Topics can be blamed for their size only if together they use a quarter of the disk.
+    let are_topics_large = topic_bytes * 4 >= metrics.disk.total_bytes;
+    // If other files have filled the disk, don't blame a topic that grows a little.
+    let fastest = forecast.fastest.as_ref().filter(|_| is_filling || are_topics_large);
+    let (topic, cause) = match (fastest, largest.filter(|_| are_topics_large && !is_filling)) {
         (Some((topic, rate)), _) => {
             let cause = format!("topic {topic} grows fastest, by {}/s", bytes(*rate));
             (Some(topic), cause)
@@ -100,49 +112,53 @@ pub(super) fn disk_filling(seen: Evidence<'_>) -> Option<Hint> {
             (Some(&topic.name), cause)
         }
         (None, None) => {
-            let cause = format!("no topic causes it, all of them take {}", bytes(held));
+            let cause = format!("no topic is the cause: all topics together use {}", bytes(topic_bytes));
             (None, cause)
         }
     };
     Some(Hint {
         node: Some(node),
         topic: topic.cloned(),
-        seconds_left: if used >= 100 { Some(0) } else { left },
+        seconds_left: if used_percent >= 100 { Some(0) } else { seconds_left },
         without_topic: Some(state.clone()),
         ..Hint::new(Hint::DISK_FILLING, format!("{state}; {cause}"))
     })
 }
 
-/// The hints name no node, so those of a topic's leaders become one.
-pub(super) fn mirrors(seen: Evidence<'_>, kind: &str) -> Vec<Hint> {
-    let all = seen.figures.mirrors.iter();
-    let troubled = all.filter(|mirror| Hint::kind_of_mirror(mirror.state) == Some(kind));
-    let hints = troubled.map(|mirror| Hint {
+/// Returns a hint for each mirrored topic whose state corresponds to `kind`. The hints name no
+/// node, so those from all leaders of a topic merge into one.
+pub(super) fn mirrors/*>detect_mirror_problems*/(input: Evidence<'_>, kind: &str) -> Vec<Hint> {
+    let topics = input.figures.mirrors.iter();
+    let affected = topics.filter(|mirror| Hint::kind_of_mirror(mirror.state) == Some(kind));
+    let hints = affected.map(|mirror| Hint {
         topic: Some(mirror.topic.clone()),
         ..Hint::new(kind, format!("topic {}: {}", mirror.topic, mirror.message))
     });
     hints.collect()
 }
 
-pub(super) fn hot_cores(seen: Evidence<'_>) -> Vec<Hint> {
-    let cores = (0..).zip(&seen.figures.cores);
-    Vec::from_iter(cores.filter_map(|(index, core)| hot_core(seen.node, index, core)))
+/// Returns a hint for each core that is overloaded or has a hot partition.
+pub(super) fn hot_cores/*>detect_hot_cores*/(input: Evidence<'_>) -> Vec<Hint> {
+    let cores = (0..).zip(&input.figures.cores);
+    Vec::from_iter(cores.filter_map(|(index, core)| hot_core(input.node, index, core)))
 }
 
-fn hot_core(node: i32, index: u16, core: &Core) -> Option<Hint> {
+/// Returns a hint if the core is overloaded, with the topic or partition that causes the load.
+/// Otherwise checks for a hot partition.
+fn hot_core/*>detect_hot_core*/(node: i32, index: u16, core: &Core) -> Option<Hint> {
     if core.busy_percent < HOT_PERCENT {
         return hot_partition(node, index, core);
     }
-    let state = format!("node {node}: core {index} is at {} %", core.busy_percent);
+    let state = format!("node {node}: core {index} is at {} % load", core.busy_percent);
     let culprit = core.busiest.as_ref();
     let culprit = culprit.filter(|busiest| busiest.percent >= CULPRIT_PERCENT);
     let cause = match culprit.map(|c| (c.percent, &c.topic, c.partition)) {
         Some((percent, topic, Some(partition))) => format!(
-            ", {percent} % of it for partition {partition} of topic {topic}; a partition uses one core, so spread its \
+            ", {percent} % of it from partition {partition} of topic {topic}; a partition uses one core, so spread its \
              records over more partitions"
         ),
-        Some((percent, topic, None)) => format!(", {percent} % of it for topic {topic}"),
-        None => "; no single topic causes it".to_owned(),
+        Some((percent, topic, None)) => format!(", {percent} % of it from topic {topic}"),
+        None => "; no single topic is the cause".to_owned(),
     };
     Some(Hint {
         node: Some(node),
@@ -154,22 +170,25 @@ fn hot_core(node: i32, index: u16, core: &Core) -> Option<Hint> {
     })
 }
 
-/// A partition is hot long before its core is, and a core that shares its CPU with other programs never looks hot. It is
-/// the same hint as that of the core, which takes over if the load grows.
-fn hot_partition(node: i32, index: u16, core: &Core) -> Option<Hint> {
+/// Returns a hint if one partition on the core receives most of its topic's writes.
+///
+/// A partition is hot long before its core is, and a core that shares its CPU with other programs
+/// never looks hot. The hint has the same kind as that about a hot core, which replaces it if the
+/// load grows.
+fn hot_partition/*>detect_hot_partition*/(node: i32, index: u16, core: &Core) -> Option<Hint> {
     let busiest = core.busiest.as_ref()?;
     let partition = busiest.partition?;
     let skew = busiest.skew?;
-    let is_felt = core.busy_percent >= WARM_PERCENT && busiest.percent >= CULPRIT_PERCENT;
-    if !is_felt
+    let is_significant = core.busy_percent >= WARM_PERCENT && busiest.percent >= CULPRIT_PERCENT;
+    if !is_significant
         || skew.percent < SKEWED_PERCENT
         || skew.in_bytes_per_second < SKEWED_BYTES_PER_SECOND_MIN
     {
         return None;
     }
     let message = format!(
-        "node {node}: partition {partition} of topic {} is hot, it takes {} % of the topic's writes, {}/s, and core \
-         {index} is at {} %; most records have the same key or are sent to this partition",
+        "node {node}: partition {partition} of topic {} is hot: it receives {} % of the topic's writes ({}/s), and core \
+         {index} is at {} % load; most records have the same key or are sent to this partition",
         busiest.topic,
         skew.percent,
         bytes(skew.in_bytes_per_second),
@@ -184,18 +203,19 @@ fn hot_partition(node: i32, index: u16, core: &Core) -> Option<Hint> {
     })
 }
 
-/// Silent where lingering would not help, because the requests come from many connections.
-pub(crate) fn tiny_batches(client: &Client) -> Option<Hint> {
+/// Returns a hint if the client sends many small produce requests. There is no hint if
+/// `linger.ms=5` would not halve their rate, because they come from many connections.
+pub(crate) fn tiny_batches/*>detect_tiny_batches*/(client: &Client) -> Option<Hint> {
     let size = client.produce_bytes().filter(|size| *size < TINY_BYTES)?;
-    let lingering = client.connections.max(1) * LINGERING_PER_SECOND;
-    if client.produces_per_second < TINY_PER_SECOND_MIN.max(2 * lingering) {
+    let rate_with_linger = client.connections.max(1) * LINGERING_PER_SECOND;
+    if client.produces_per_second < TINY_PER_SECOND_MIN.max(2 * rate_with_linger) {
         return None;
     }
     let message = format!(
-        "client {} sends {} requests/s of {size} bytes; linger.ms=5 would make them {}",
+        "client {} sends {} produce requests/s of only {size} bytes each; set linger.ms=5 to batch them into {} requests/s",
         name(&client.id),
         count(client.produces_per_second),
-        count(lingering),
+        count(rate_with_linger),
     );
     Some(Hint {
         client: Some(client.id.clone()),
@@ -203,17 +223,19 @@ pub(crate) fn tiny_batches(client: &Client) -> Option<Hint> {
     })
 }
 
-pub(super) fn lagging_groups(seen: Evidence<'_>) -> Vec<Hint> {
-    let groups = seen.figures.groups.iter();
-    let lagging = groups.filter(|group| seen.lags.is_lagging(group));
-    lagging.map(|g| lagging_group(g, seen.lags)).collect()
+/// Returns a hint for each consumer group that lags and is not catching up.
+pub(super) fn lagging_groups/*>detect_lagging_groups*/(input: Evidence<'_>) -> Vec<Hint> {
+    let groups = input.figures.groups.iter();
+    let lagging = groups.filter(|group| input.lags.is_lagging(group));
+    lagging.map(|g| lagging_group(g, input.lags)).collect()
 }
 
-/// It says only what is known: members that don't commit may still read.
-fn lagging_group(group: &Group, lags: &Lags) -> Hint {
-    let heading = match group.trend_records_per_minute {
+/// Builds the hint about a lagging group. The message states only what is known: members that don't
+/// commit may still be reading.
+fn lagging_group/*>lagging_group_hint*/(group: &Group, lags: &Lags) -> Hint {
+    let trend_clause = match group.trend_records_per_minute {
         Some(rate @ 1..) => format!("the lag {}", trend(rate)),
-        _ => "it doesn't catch up".to_owned(),
+        _ => "it is not catching up".to_owned(),
     };
     let cause = match group.members {
         None => String::new(),
@@ -224,18 +246,18 @@ fn lagging_group(group: &Group, lags: &Lags) -> Hint {
         }
         Some(members) => format!("; it has {}", counted(members.into(), "member")),
     };
-    let sentence = |place: &str| {
+    let sentence = |topic_clause: &str| {
         let id = name(&group.id);
         let age = seconds(group.lag_seconds);
         let records = counted(group.lag_records, "record");
-        format!("group {id} lags by {age} and {records}{place}, and {heading}{cause}")
+        format!("group {id} lags by {age} and {records}{topic_clause}, and {trend_clause}{cause}")
     };
-    let place = group.topic.as_ref();
-    let place = place.map_or_else(String::new, |topic| format!(" in topic {topic}"));
+    let topic_clause = group.topic.as_ref();
+    let topic_clause = topic_clause.map_or_else(String::new, |topic| format!(" in topic {topic}"));
     Hint {
         group: Some(group.id.clone()),
         topic: group.topic.clone(),
         without_topic: Some(sentence("")),
-        ..Hint::new(Hint::LAGGING_GROUP, sentence(&place))
+        ..Hint::new(Hint::LAGGING_GROUP, sentence(&topic_clause))
     }
 }

@@ -1,37 +1,46 @@
-//! The table of troubles. A row gives a hint, its log lines, its series of `corelog_hint`, an alert and tiles of the dashboard.
+//! The table of problems. A row defines a hint with its log lines and its series of `corelog_hint`,
+//! an alert, and tiles of the dashboard.
 //!
-//! To add a trouble, add a kind to [`Hint`], a rule, a row, and a heading in the manual. Thresholds belong in the rule.
+//! To add a problem, add a kind to [`Hint`], a rule, a row, and a heading in the manual. Thresholds
+//! belong in the rule.
 //!
-//! In a query, `HINT` stands for the series of the row's hint, `WINDOW` for the time over which rates are taken, and `LAG`
-//! for the flag `--lag`. The label `job` tells clusters apart, and in a tile `{}` selects the cluster.
+//! In a query, `HINT` stands for the series of the row's hint, `WINDOW` for the period over which
+//! rates are computed, and `LAG` for the flag `--lag`. The label `job` distinguishes clusters, and
+//! in a tile `{}` selects the cluster.
 
 use super::hint::Hint;
 use super::rules::{self, Evidence};
 
-/// Gives the hints that hold in this second, the worst first.
-type Rule = fn(Evidence<'_>) -> Vec<Hint>;
+/// A function that returns the hints that apply in this second, worst first.
+type Rule/*>HintRule*/ = fn(Evidence<'_>) -> Vec<Hint>;
 
-pub(crate) struct Trouble {
-    /// The kind of its hint. None if `corelog cluster health` has it as a count or a finding.
-    pub(crate) hint: Option<&'static str>,
-    /// None if it needs no history: the broker finds it and logs it at once.
+/// The definition of one kind of problem: how a node detects it, its Prometheus alert, and its
+/// dashboard tiles.
+pub(crate) struct Trouble/*>ProblemSpec*/ {
+    /// The kind of the problem's hint, or `None` if `corelog cluster health` reports the problem as
+    /// a count or a finding.
+    pub(crate) hint/*>hint_kind*/: Option<&'static str>,
+    /// The rule that detects the problem. `None` if detection needs no history: the broker then
+    /// detects and logs the problem at once.
     pub(crate) rule: Option<Rule>,
-    /// Titles and queries. A tile is red unless it is 0.
+    /// The title and query of each dashboard tile. A tile is red unless its value is 0.
     pub(crate) tiles: &'static [(&'static str, &'static str)],
-    pub(crate) alert: &'static str,
+    pub(crate) alert/*>alert_name*/: &'static str,
+    /// The alert's PromQL expression, with placeholders.
     pub(crate) expression: &'static str,
-    /// For so many scrapes the expression must hold.
-    pub(crate) scrapes: u32,
+    /// The number of scrape intervals for which the expression must hold before the alert fires.
+    pub(crate) scrapes/*>pending_scrapes*/: u32,
     pub(crate) severity: &'static str,
-    /// A template of Prometheus, which names cause and culprit.
+    /// The Prometheus template of the alert's summary, which names the problem and its cause.
     pub(crate) summary: &'static str,
-    /// Below the manual's folder.
-    pub(crate) page: &'static str,
+    /// The page and anchor that explain the alert, relative to the manual's directory.
+    pub(crate) page/*>runbook_page*/: &'static str,
 }
 
 impl Trouble {
-    /// Spells out `HINT`, with further label matchers that each end in a comma.
-    pub(crate) fn query(&self, text: &str, matchers: &str) -> String {
+    /// Replaces `HINT` in `text` with a selector for this problem's hint. `matchers` are further
+    /// label matchers, each ending in a comma.
+    pub(crate) fn query/*>expand_query*/(&self, text: &str, matchers: &str) -> String {
         let kind = self.hint.unwrap_or_default();
         text.replace(
             "HINT",
@@ -40,9 +49,9 @@ impl Trouble {
     }
 }
 
-/// From the worst to the mildest.
+/// All kinds of problem, from the most severe to the least severe.
 #[rustfmt::skip]
-pub(crate) const TROUBLES: &[Trouble] = &[
+pub(crate) const TROUBLES/*>PROBLEMS*/: &[Trouble] = &[
     Trouble {
         hint: Some(Hint::QUORUM_LOST),
         rule: None,
@@ -59,7 +68,7 @@ pub(crate) const TROUBLES: &[Trouble] = &[
         hint: Some(Hint::NODE_DOWN),
         rule: None,
         tiles: &[
-            ("Nodes that don't answer", "sum(1 - up{})"),
+            ("Nodes that Prometheus cannot scrape", "sum(1 - up{})"),
             ("Unreachable nodes", "max(count by (node) (HINT))"),
         ],
         alert: "CorelogNodeDown",
@@ -69,7 +78,7 @@ pub(crate) const TROUBLES: &[Trouble] = &[
 )"#,
         scrapes: 1,
         severity: "critical",
-        summary: "Node {{ $labels.node }} is down: other nodes or Prometheus do not reach it, or it is not ready.",
+        summary: "Node {{ $labels.node }} is down: other nodes or Prometheus cannot reach it, or it is not ready.",
         page: "troubleshoot.md#a-node-is-down",
     },
     Trouble {
@@ -105,7 +114,7 @@ pub(crate) const TROUBLES: &[Trouble] = &[
     },
     Trouble {
         hint: Some(Hint::DISK_FILLING),
-        rule: Some(|seen| Vec::from_iter(rules::disk_filling(seen))),
+        rule: Some(|input| Vec::from_iter(rules::disk_filling(input))),
         tiles: &[("Disks that fill up", "count(HINT)")],
         alert: "CorelogDiskNearlyFull",
         expression: "corelog_disk_free_bytes and on (job, node) HINT",
@@ -119,7 +128,7 @@ pub(crate) const TROUBLES: &[Trouble] = &[
     },
     Trouble {
         hint: Some(Hint::SLOW_DISK),
-        rule: Some(|seen| Vec::from_iter(rules::slow_disk(seen))),
+        rule: Some(|input| Vec::from_iter(rules::slow_disk(input))),
         tiles: &[("Slow disks", "count(HINT)")],
         alert: "CorelogSlowDisk",
         expression: "(
@@ -130,12 +139,12 @@ pub(crate) const TROUBLES: &[Trouble] = &[
         scrapes: 2,
         severity: "warning",
         summary: "The disk of node {{ $labels.node }} is slow: a flush takes {{ $value | humanizeDuration }}. \
-                  A quorum of other nodes may hide it, so do not stop another node.",
+                  Other replicas may hide the delay from producers, so do not stop another node.",
         page: "troubleshoot.md#a-disk-is-slow",
     },
     Trouble {
         hint: Some(Hint::MIRROR_STRANDED),
-        rule: Some(|seen| rules::mirrors(seen, Hint::MIRROR_STRANDED)),
+        rule: Some(|input| rules::mirrors(input, Hint::MIRROR_STRANDED)),
         tiles: &[("Topics with stranded records", "count(count by (topic) (HINT))")],
         alert: "CorelogMirrorStranded",
         expression: "max by (job, topic) (HINT)",
@@ -146,7 +155,7 @@ pub(crate) const TROUBLES: &[Trouble] = &[
     },
     Trouble {
         hint: Some(Hint::MIRROR_STOPPED),
-        rule: Some(|seen| rules::mirrors(seen, Hint::MIRROR_STOPPED)),
+        rule: Some(|input| rules::mirrors(input, Hint::MIRROR_STOPPED)),
         tiles: &[("Stopped mirrors", "count(count by (topic) (HINT))")],
         alert: "CorelogMirrorStopped",
         expression: "max by (job, topic) (HINT)",
@@ -157,7 +166,7 @@ pub(crate) const TROUBLES: &[Trouble] = &[
     },
     Trouble {
         hint: Some(Hint::MIRROR_SILENT),
-        rule: Some(|seen| rules::mirrors(seen, Hint::MIRROR_SILENT)),
+        rule: Some(|input| rules::mirrors(input, Hint::MIRROR_SILENT)),
         tiles: &[("Silent mirrors", "count(count by (topic) (HINT))")],
         alert: "CorelogMirrorSilent",
         expression: "max by (job, topic) (HINT)",
@@ -168,19 +177,19 @@ pub(crate) const TROUBLES: &[Trouble] = &[
     },
     Trouble {
         hint: Some(Hint::GROWING_BACKLOG),
-        rule: Some(|seen| Vec::from_iter(rules::growing_backlog(seen))),
+        rule: Some(|input| Vec::from_iter(rules::growing_backlog(input))),
         tiles: &[("Growing backlogs", "count(HINT)")],
         alert: "CorelogGrowingBacklog",
         expression: "max by (job, node) (HINT)",
         scrapes: 2,
         severity: "warning",
-        summary: "Background work on the disk of node {{ $labels.node }} falls behind. \
+        summary: "Background work on the disk of node {{ $labels.node }} is falling behind. \
                   corelog_background_backlog_bytes shows which kind.",
         page: "troubleshoot.md#a-backlog-grows",
     },
     Trouble {
         hint: Some(Hint::TINY_BATCHES),
-        rule: Some(|seen| seen.figures.clients.iter().filter_map(rules::tiny_batches).collect()),
+        rule: Some(|input| input.figures.clients.iter().filter_map(rules::tiny_batches).collect()),
         tiles: &[("Clients with tiny batches", "count(count by (client_id) (HINT))")],
         alert: "CorelogTinyBatches",
         expression: "topk by (job, node, client_id) (1, rate(corelog_client_produce_requests_total[WINDOW]))
@@ -188,7 +197,7 @@ and on (job, node, client_id) HINT",
         scrapes: 2,
         severity: "warning",
         summary: "Client {{ $labels.client_id }} of {{ $labels.principal }} sends tiny batches to node {{ $labels.node }}: \
-                  {{ $value | humanize }} requests/s of less than 1 KiB. Set linger.ms=5 there.",
+                  {{ $value | humanize }} requests/s of less than 1 KiB. Set linger.ms=5 in the producer.",
         page: "troubleshoot.md#batches-are-tiny",
     },
     Trouble {
@@ -202,7 +211,7 @@ and on (job, node, client_id) HINT",
         summary: "{{ if $labels.partition }}Partition {{ $labels.topic }}-{{ $labels.partition }} on node {{ $labels.node }} is hot: \
                   it has most of its topic's records or much of a busy core's time.\
                   {{ else }}Core {{ $labels.core }} of node {{ $labels.node }} is hot.\
-                  {{ if $labels.topic }} Topic {{ $labels.topic }} costs it most.{{ end }}{{ end }}",
+                  {{ if $labels.topic }} Topic {{ $labels.topic }} causes the largest share of its load.{{ end }}{{ end }}",
         page: "troubleshoot.md#a-core-is-hot",
     },
     Trouble {

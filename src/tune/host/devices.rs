@@ -1,4 +1,4 @@
-//! Network cards, and the disks below a mount.
+//! Discovers the network cards, and the disks that back a mount.
 
 use super::files::Host;
 use super::mounts::Mount;
@@ -6,38 +6,43 @@ use super::mounts::Mount;
 /// A disk or a network card.
 #[derive(Clone, Debug)]
 pub(crate) struct Device {
+    /// The kernel's name, such as `nvme0n1` or `eth0`.
     pub(crate) name: String,
-    /// Below `/sys/devices`.
-    pub(crate) folder: String,
-    /// None if the firmware doesn't say.
-    pub(crate) node: Option<usize>,
+    /// The device's directory under `/sys/devices`.
+    pub(crate) folder/*>sysfs_dir*/: String,
+    /// The device's NUMA node, or `None` if the firmware doesn't report it.
+    pub(crate) node/*>numa_node*/: Option<usize>,
+    /// The device's IRQ numbers.
     pub(crate) interrupts: Vec<usize>,
 }
 
-/// The block devices that a mount's writes pass.
+/// The block devices through which a mount's writes pass.
 #[derive(Debug, Default)]
-pub(crate) struct Disks {
-    /// Those at the bottom.
+pub(crate) struct Disks/*>BlockDeviceStack*/ {
+    /// The devices at the bottom of the stack.
     pub(crate) physical: Vec<Device>,
-    /// Those above: md, device mapper, and the head of a multipath NVMe namespace.
+    /// The devices layered on others: md, device mapper, and the head of a multipath NVMe
+    /// namespace.
     pub(crate) stacked: Vec<Device>,
 }
 
-/// The cards that are in use. Bonds, bridges and VLANs have no hardware: the cards below them are listed.
+/// Returns the network cards that are not down. Bonds, bridges and VLANs have no hardware, so only
+/// their underlying cards are listed.
 pub(crate) fn network_cards(host: &Host) -> Vec<Device> {
     let names = host.names("/sys/class/net").into_iter();
-    let folders = names.filter_map(|name| host.resolve(format!("/sys/class/net/{name}")));
-    let is_used = |folder: &String| {
-        let state = host.line(&format!("{folder}/operstate"));
-        host.has(&format!("{folder}/device")) && state.is_none_or(|state| state != "down")
+    let dirs = names.filter_map(|name| host.resolve(format!("/sys/class/net/{name}")));
+    let is_used = |dir: &String| {
+        let state = host.line(&format!("{dir}/operstate"));
+        host.has(&format!("{dir}/device")) && state.is_none_or(|state| state != "down")
     };
-    let used = folders.filter(is_used);
-    used.map(|folder| Device::at(host, folder)).collect()
+    let used = dirs.filter(is_used);
+    used.map(|dir| Device::at(host, dir)).collect()
 }
 
 impl Disks {
-    pub(crate) fn below(host: &Host, mount: &Mount) -> Self {
-        // Btrfs has device numbers of its own, so its source must tell.
+    /// Discovers the block devices that back `mount`.
+    pub(crate) fn below/*>from_mount*/(host: &Host, mount: &Mount) -> Self {
+        // Btrfs has device numbers of its own, so fall back to the mount's source device.
         let by_source = || {
             let source = host.resolve(&mount.source)?;
             host.resolve(format!(
@@ -49,30 +54,33 @@ impl Disks {
         Self::starting_at(host, top.or_else(by_source))
     }
 
-    /// The device with this folder, and all below it.
-    pub(crate) fn starting_at(host: &Host, top: Option<String>) -> Self {
-        let mut waiting: Vec<String> = top.into_iter().collect();
+    /// Discovers the device with the sysfs directory `top`, and all devices beneath it.
+    pub(crate) fn starting_at/*>from_top_device*/(host: &Host, top: Option<String>) -> Self {
+        let mut pending: Vec<String> = top.into_iter().collect();
         let mut disks = Self::default();
-        while let Some(mut folder) = waiting.pop() {
-            if host.has(&format!("{folder}/partition")) {
-                folder.truncate(folder.rfind('/').unwrap_or(0));
+        while let Some(mut dir) = pending.pop() {
+            // A partition's directory lies inside that of its disk.
+            if host.has(&format!("{dir}/partition")) {
+                dir.truncate(dir.rfind('/').unwrap_or(0));
             }
-            if disks.all().any(|known| known.folder == folder) {
+            if disks.all().any(|visited| visited.folder == dir) {
                 continue;
             }
-            let device = Device::at(host, folder);
-            let below = device.lower_devices(host);
-            if below.is_empty() {
+            let device = Device::at(host, dir);
+            let lower = device.lower_devices(host);
+            if lower.is_empty() {
                 disks.physical.push(device)
             } else {
                 disks.stacked.push(device)
             }
-            waiting.extend(below.into_iter().rev());
+            pending.extend(lower.into_iter().rev());
         }
         disks
     }
 
-    /// Most stacked devices pass requests on at once. One of dm-multipath queues them, and offers a choice of schedulers.
+    /// Returns the devices that have a request queue to tune: the physical disks, and stacked
+    /// devices that offer a choice of schedulers, as dm-multipath does. Other stacked devices pass
+    /// requests on at once.
     pub(crate) fn with_queues(&self, host: &Host) -> impl Iterator<Item = &Device> {
         let queuing = self.stacked.iter().filter(move |device| {
             let schedulers = host.line(&format!("{}/queue/scheduler", device.folder));
@@ -81,38 +89,42 @@ impl Disks {
         queuing.chain(&self.physical)
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Device> {
+    /// Returns all devices, the stacked ones first.
+    pub(crate) fn all/*>iter*/(&self) -> impl Iterator<Item = &Device> {
         self.stacked.iter().chain(&self.physical)
     }
 }
 
 impl Device {
-    fn at(host: &Host, folder: String) -> Self {
-        let name = folder.rsplit('/').next().unwrap_or_default().to_owned();
-        // The nearest PCI function above it. Those further up are bridges, with interrupts of their own.
-        let mut above = folder.rmatch_indices('/').map(|(end, _)| &folder[..end]);
-        let is_function = |at: &&str| {
-            at.starts_with("/sys/devices/")
-                && (host.has(&format!("{at}/irq")) || host.has(&format!("{at}/msi_irqs")))
+    /// Reads the name, NUMA node and interrupts of the device with this sysfs directory.
+    fn at/*>from_sysfs*/(host: &Host, dir: String) -> Self {
+        let name = dir.rsplit('/').next().unwrap_or_default().to_owned();
+        // Find the nearest PCI function among the ancestors. Those further up are bridges, with
+        // interrupts of their own.
+        let mut ancestors = dir.rmatch_indices('/').map(|(end, _)| &dir[..end]);
+        let is_pci_function = |path: &&str| {
+            path.starts_with("/sys/devices/")
+                && (host.has(&format!("{path}/irq")) || host.has(&format!("{path}/msi_irqs")))
         };
-        let function = above.find(is_function);
-        let number = |file: &str| -> Option<usize> {
-            host.line(&format!("{}/{file}", function?))?.parse().ok()
+        let pci_function = ancestors.find(is_pci_function);
+        let read_number = |file: &str| -> Option<usize> {
+            host.line(&format!("{}/{file}", pci_function?))?.parse().ok()
         };
-        let msi = function.map(|at| host.numbered(&format!("{at}/msi_irqs"), ""));
-        let interrupts = match (msi.unwrap_or_default(), number("irq")) {
+        let msi = pci_function.map(|path| host.numbered(&format!("{path}/msi_irqs"), ""));
+        let interrupts = match (msi.unwrap_or_default(), read_number("irq")) {
             (msi, _) if !msi.is_empty() => msi,
             (_, Some(line @ 1..)) => vec![line],
             _ => interrupts_named(host, &name),
         };
         Self {
-            node: number("numa_node"),
+            node: read_number("numa_node"),
             interrupts,
             name,
-            folder,
+            folder: dir,
         }
     }
 
+    /// Returns the sysfs directories of the block devices directly beneath this one.
     fn lower_devices(&self, host: &Host) -> Vec<String> {
         let slaves = format!("{}/slaves", self.folder);
         let names = host.names(&slaves).into_iter();
@@ -121,18 +133,19 @@ impl Device {
         if self.folder.contains("/nvme-subsystem/")
             && let Some((subsystem, namespace)) = self.name.rsplit_once('n')
         {
-            let start = format!("{subsystem}c");
-            let end = format!("n{namespace}");
+            let prefix = format!("{subsystem}c");
+            let suffix = format!("n{namespace}");
             let names = host.names("/sys/block").into_iter();
-            let paths = names.filter(|name| name.starts_with(&start) && name.ends_with(&end));
+            let paths = names.filter(|name| name.starts_with(&prefix) && name.ends_with(&suffix));
             links.extend(paths.map(|name| format!("/sys/block/{name}")));
         }
         links.iter().filter_map(|link| host.resolve(link)).collect()
     }
 }
 
-/// For devices without PCI, as under Xen: their lines in `/proc/interrupts` end with `eth0` or `eth0-q0-rx`.
-fn interrupts_named(host: &Host, name: &str) -> Vec<usize> {
+/// Looks up the IRQ numbers of a device without PCI, as under Xen. Its lines in `/proc/interrupts`
+/// end with a name such as `eth0` or `eth0-q0-rx`.
+fn interrupts_named/*>interrupts_by_device_name*/(host: &Host, name: &str) -> Vec<usize> {
     let table = host.text("/proc/interrupts").unwrap_or_default();
     let numbers = table.lines().filter_map(|line| {
         let rest = line.split_whitespace().last()?.strip_prefix(name)?;

@@ -1,4 +1,4 @@
-//! Files of a host, by the paths that they have on it.
+//! Reads and writes a host's files relative to a root directory.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -6,27 +6,30 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Kind};
 
-/// Writing one of these can make the kernel stop sending flushes to a volatile cache.
-const NEVER_WRITTEN: [&str; 2] = ["/write_cache", "/cache_type"];
+/// The files that must never be written, because a write can make the kernel stop sending flushes
+/// to a volatile cache.
+const NEVER_WRITTEN/*>FORBIDDEN_FILE_SUFFIXES*/: [&str; 2] = ["/write_cache", "/cache_type"];
 
-type Writer = Box<dyn Fn(&Path, &str) -> io::Result<()>>;
+/// A function that writes a value to a kernel file.
+type Writer/*>WriteFn*/ = Box<dyn Fn(&Path, &str) -> io::Result<()>>;
 
-/// The files below one root folder. No link leads a write out of it.
+/// Access to a machine's `/sys`, `/proc` and configuration files under a root directory. No
+/// symbolic link can lead a write out of the root.
 pub struct Host {
     root: PathBuf,
-    /// Tests put a kernel here that refuses, or a kill.
+    /// Performs each write. Tests replace it to simulate a refusal by the kernel, or a kill.
     writer: Writer,
 }
 
 impl Host {
-    /// `/` is this machine.
+    /// Opens the host whose files are under `root`. The root `/` is this machine.
     ///
     /// # Errors
-    /// `Usage` if the folder has no `sys` and `proc`.
-    pub fn at(root: &Path) -> Result<Self, Error> {
+    /// `Usage` if `root` lacks the directory `sys` or `proc`.
+    pub fn at/*>open*/(root: &Path) -> Result<Self, Error> {
         let has_both = |root: &PathBuf| root.join("sys").is_dir() && root.join("proc").is_dir();
         let Some(root) = root.canonicalize().ok().filter(has_both) else {
-            let message = format!("{} has no folders sys and proc", root.display());
+            let message = format!("{} must contain the directories sys and proc", root.display());
             return Err(Error::new(Kind::Usage, message));
         };
         let writer = Box::new(write_value);
@@ -38,87 +41,92 @@ impl Host {
         Self { writer, ..self }
     }
 
-    /// Where this process finds the host's `path`.
+    /// Translates a path on the host to the path under the root directory.
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// Whether systemd runs this unit at each boot.
-    pub fn is_enabled(&self, unit: &str) -> bool {
+    /// Returns whether systemd starts this unit at each boot.
+    pub fn is_enabled/*>is_unit_enabled*/(&self, unit: &str) -> bool {
         let targets = ["multi-user", "timers"].into_iter();
         let mut links = targets.flat_map(|target| {
-            let folders = ["/etc", "/usr/lib"].into_iter();
-            folders.map(move |top| format!("{top}/systemd/system/{target}.target.wants/{unit}"))
+            let dirs = ["/etc", "/usr/lib"].into_iter();
+            dirs.map(move |top| format!("{top}/systemd/system/{target}.target.wants/{unit}"))
         });
         links.any(|link| self.path(link).symlink_metadata().is_ok())
     }
 
-    pub(crate) fn text(&self, path: &str) -> Option<String> {
+    /// Returns a file's contents, or `None` if it can't be read.
+    pub(crate) fn text/*>read_text*/(&self, path: &str) -> Option<String> {
         let bytes = fs::read(self.path(path)).ok()?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// The words of a file, one space apart.
-    pub(crate) fn line(&self, path: &str) -> Option<String> {
+    /// Returns a whole file as one trimmed line with single spaces between its words, or `None` if
+    /// it can't be read.
+    pub(crate) fn line/*>read_line*/(&self, path: &str) -> Option<String> {
         let text = self.text(path)?;
         Some(text.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 
-    /// The words after `key` in the line of a file that begins with it.
-    pub(crate) fn field(&self, path: &str, key: &str) -> Vec<String> {
+    /// Returns the words after `key` in the first line of a file that starts with `key`. The result
+    /// is empty without such a line.
+    pub(crate) fn field/*>read_field*/(&self, path: &str, key: &str) -> Vec<String> {
         let text = self.text(path).unwrap_or_default();
         let rest = text.lines().find_map(|line| line.strip_prefix(key));
         let words = rest.unwrap_or_default().split_whitespace();
         words.map(str::to_owned).collect()
     }
 
-    /// The names in a folder, sorted. None are in one that can't be read.
-    pub(crate) fn names(&self, folder: &str) -> Vec<String> {
-        let entries = fs::read_dir(self.path(folder)).into_iter().flatten();
+    /// Returns the sorted names in a directory. The result is empty if the directory can't be read.
+    pub(crate) fn names/*>list_dir*/(&self, dir: &str) -> Vec<String> {
+        let entries = fs::read_dir(self.path(dir)).into_iter().flatten();
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut names: Vec<String> = names.collect();
         names.sort();
         names
     }
 
-    /// The numbers of a folder's entries that are called `prefix` and a number, ascending.
-    pub(crate) fn numbered(&self, folder: &str, prefix: &str) -> Vec<usize> {
-        let names = self.names(folder).into_iter();
+    /// Returns the number `N` of each directory entry named `{prefix}N`, in ascending order.
+    pub(crate) fn numbered/*>list_numbered*/(&self, dir: &str, prefix: &str) -> Vec<usize> {
+        let names = self.names(dir).into_iter();
         let numbers = names.filter_map(|name| name.strip_prefix(prefix)?.parse().ok());
         let mut numbers: Vec<usize> = numbers.collect();
         numbers.sort_unstable();
         numbers
     }
 
-    pub(crate) fn has(&self, path: &str) -> bool {
+    pub(crate) fn has/*>exists*/(&self, path: &str) -> bool {
         self.path(path).exists()
     }
 
-    /// Whether the file's mode lets nobody write it.
+    /// Returns whether the file's mode has no write permission for anyone.
     pub(crate) fn is_read_only(&self, path: &str) -> bool {
         fs::metadata(self.path(path)).is_ok_and(|file| file.permissions().readonly())
     }
 
-    /// The path without links. None if it doesn't exist, or leads out of the root.
+    /// Resolves all symbolic links in a path on the host. Returns `None` if the path doesn't exist,
+    /// or leads out of the root.
     pub(crate) fn resolve(&self, path: impl AsRef<Path>) -> Option<String> {
         let real = self.path(path).canonicalize().ok()?;
         let inside = real.strip_prefix(&self.root).ok()?;
         Some(format!("/{}", inside.to_string_lossy()))
     }
 
-    /// Gives one of the kernel's files a value. It makes no file.
+    /// Writes a value to an existing file under `/sys` or `/proc`. Refuses all other files, and
+    /// those of [`NEVER_WRITTEN`].
     pub(crate) fn write(&self, path: &str, value: &str) -> io::Result<()> {
         let real = self.resolve(path).ok_or(io::ErrorKind::NotFound)?;
-        let is_kernels = real.starts_with("/sys/") || real.starts_with("/proc/");
-        if !is_kernels || NEVER_WRITTEN.iter().any(|name| real.ends_with(name)) {
+        let is_kernel_file = real.starts_with("/sys/") || real.starts_with("/proc/");
+        if !is_kernel_file || NEVER_WRITTEN.iter().any(|name| real.ends_with(name)) {
             return Err(io::Error::other("corelog never writes this file"));
         }
         (self.writer)(&self.path(real), value)
     }
 }
 
-/// The kernel takes a value in one call.
+/// Writes `value` and a newline together, because the kernel expects a value in a single call.
 fn write_value(path: &Path, value: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).truncate(true).open(path)?;
     file.write_all(format!("{value}\n").as_bytes())

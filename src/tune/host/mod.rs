@@ -1,4 +1,5 @@
-//! The machine as its files show it: CPUs, mounts, disks and network cards. Nothing here judges.
+//! Reads a machine's CPUs, mounts, disks and network cards from its files. Evaluating them is left
+//! to `probes`.
 
 mod devices;
 mod files;

@@ -1,4 +1,4 @@
-//! The mount that a path lies on.
+//! Finds the mount that contains a path.
 
 use std::path::{Path, PathBuf};
 
@@ -8,57 +8,62 @@ use super::files::Host;
 #[derive(Clone, Debug)]
 pub(crate) struct Mount {
     id: String,
-    parent: String,
-    /// `MAJOR:MINOR`.
+    parent/*>parent_id*/: String,
+    /// The device number, as `MAJOR:MINOR`.
     pub(crate) device: String,
-    pub(crate) point: String,
+    pub(crate) point/*>mount_point*/: String,
+    /// The type of the file system, such as `xfs`.
     pub(crate) file_system: String,
+    /// The mounted device, such as `/dev/sda`.
     pub(crate) source: String,
-    /// Those of the mount, then those of its file system.
+    /// The options of the mount, followed by those of its file system.
     options: Vec<String>,
 }
 
 impl Mount {
-    /// The mount that `path` lies on, or would lie on once it is made.
-    pub(crate) fn of(host: &Host, path: &Path) -> Option<Self> {
+    /// Returns the mount that contains `path`, or that would contain it once it is created.
+    pub(crate) fn of/*>containing*/(host: &Host, path: &Path) -> Option<Self> {
         let path = without_links(host, path);
         let table = host.text("/proc/self/mountinfo")?;
         let mounts = table.lines().filter_map(parse);
-        let mut above: Vec<Self> = mounts.filter(|m| path.starts_with(&m.point)).collect();
+        let mut candidates: Vec<Self> = mounts.filter(|m| path.starts_with(&m.point)).collect();
         // Descend as the kernel does. A mount on /srv hides an earlier one on /srv/data, which has the same parent.
-        above.sort_by_key(|mount| mount.point.len());
-        let is_top = |m: &Self| m.parent == m.id || above.iter().all(|other| other.id != m.parent);
-        let mut mount = above.remove(above.iter().position(is_top)?);
-        while let Some(child) = above.iter().position(|child| child.parent == mount.id) {
-            mount = above.remove(child);
+        candidates.sort_by_key(|mount| mount.point.len());
+        let is_top = |m: &Self| m.parent == m.id || candidates.iter().all(|other| other.id != m.parent);
+        let mut mount = candidates.remove(candidates.iter().position(is_top)?);
+        while let Some(child) = candidates.iter().position(|child| child.parent == mount.id) {
+            mount = candidates.remove(child);
         }
         Some(mount)
     }
 
     pub(crate) fn has_option(&self, option: &str) -> bool {
-        self.options.iter().any(|one| one == option)
+        self.options.iter().any(|candidate| candidate == option)
     }
 }
 
-/// The end of the path may be missing, or hidden from this user.
-fn without_links(host: &Host, path: &Path) -> PathBuf {
-    let found = path.ancestors().find_map(|above| {
-        let real = PathBuf::from(host.resolve(above)?);
-        Some(real.join(path.strip_prefix(above).ok()?))
+/// Resolves symbolic links in the longest accessible prefix of `path`. The rest may be missing, or
+/// hidden from this user.
+fn without_links/*>resolve_existing_prefix*/(host: &Host, path: &Path) -> PathBuf {
+    let resolved = path.ancestors().find_map(|ancestor| {
+        let real = PathBuf::from(host.resolve(ancestor)?);
+        Some(real.join(path.strip_prefix(ancestor).ok()?))
     });
-    found.unwrap_or_else(|| path.to_owned())
+    resolved.unwrap_or_else(|| path.to_owned())
 }
 
-fn parse(line: &str) -> Option<Mount> {
+/// Parses a line of `/proc/self/mountinfo`, or returns `None` if it is malformed.
+fn parse/*>parse_mountinfo_line*/(line: &str) -> Option<Mount> {
     let (mount, file_system) = line.split_once(" - ")?;
-    let (mount, file_system): (Vec<&str>, Vec<&str>) =
-        (mount.split(' ').collect(), file_system.split(' ').collect());
-    let ([id, parent, device, _, point, options, ..], [kind, source, more, ..]) =
-        (&mount[..], &file_system[..])
-    else {
+    let mount: Vec<&str> = mount.split(' ').collect();
+    let file_system: Vec<&str> = file_system.split(' ').collect();
+    let [id, parent, device, _, point, options, ..] = &mount[..] else {
         return None;
     };
-    let options = options.split(',').chain(more.split(','));
+    let [kind, source, file_system_options, ..] = &file_system[..] else {
+        return None;
+    };
+    let options = options.split(',').chain(file_system_options.split(','));
     Some(Mount {
         id: (*id).to_owned(),
         parent: (*parent).to_owned(),
@@ -70,12 +75,13 @@ fn parse(line: &str) -> Option<Mount> {
     })
 }
 
-/// The kernel escapes these four characters. The backslash comes last, or its result would be read again.
-fn unescaped(field: &str) -> String {
+/// Decodes the four octal escapes that the kernel uses in `mountinfo`.
+fn unescaped/*>unescape_field*/(field: &str) -> String {
     let escapes = [
         ("\\040", " "),
         ("\\011", "\t"),
         ("\\012", "\n"),
+        // The backslash comes last. Otherwise its result could be decoded a second time.
         ("\\134", "\\"),
     ];
     let replace = |text: String, (code, plain): (&str, &str)| text.replace(code, plain);

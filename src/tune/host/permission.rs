@@ -1,4 +1,4 @@
-//! Whether this process may change the host.
+//! Checks whether this process may change the host's settings.
 
 use std::path::Path;
 
@@ -7,27 +7,29 @@ use super::mounts::Mount;
 use crate::error::{Error, Kind};
 
 impl Host {
-    /// Looks at a few files, and writes none.
+    /// Checks that this process runs as the host's root, and that `/sys` and `/proc/sys` are
+    /// writable. Writes nothing.
     ///
     /// # Errors
-    /// `Forbidden`, with what to do. A container is told first, because root would not help there.
+    /// `Forbidden`, with the remedy. A container is reported first, because becoming root would not
+    /// help there.
     pub fn check_may_change(&self) -> Result<(), Error> {
         let forbidden = |message: String| Err(Error::new(Kind::Forbidden, message));
-        let on_the_host = "as in a container: run 'corelog tune' on the host";
-        for folder in ["/sys", "/proc/sys"] {
-            if Mount::of(self, Path::new(folder)).is_some_and(|mount| mount.has_option("ro")) {
-                return forbidden(format!("{folder} is read-only, {on_the_host}"));
+        let container_advice = "as in a container: run 'corelog tune' on the host";
+        for dir in ["/sys", "/proc/sys"] {
+            if Mount::of(self, Path::new(dir)).is_some_and(|mount| mount.has_option("ro")) {
+                return forbidden(format!("{dir} is read-only, {container_advice}"));
             }
         }
-        let users = self.line("/proc/self/uid_map");
-        if users.is_some_and(|users| !users.starts_with("0 0 ")) {
-            return forbidden(format!("root here is not the host's root, {on_the_host}"));
+        let uid_map = self.line("/proc/self/uid_map");
+        if uid_map.is_some_and(|uid_map| !uid_map.starts_with("0 0 ")) {
+            return forbidden(format!("root here is not the host's root, {container_advice}"));
         }
-        // The real user stands first, the effective one second.
+        // The line has the real user id first, and the effective one second.
         match self.field("/proc/self/status", "Uid:").get(1) {
-            Some(user) if user == "0" => Ok(()),
+            Some(uid) if uid == "0" => Ok(()),
             Some(_) => forbidden("only root can change the host's settings: use sudo".into()),
-            None => forbidden(format!("/proc is not mounted, {on_the_host}")),
+            None => forbidden(format!("/proc is not mounted, {container_advice}")),
         }
     }
 }

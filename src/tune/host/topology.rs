@@ -5,52 +5,56 @@ use std::collections::BTreeMap;
 use super::files::Host;
 use crate::cpus::{self, Cpus};
 
-/// One physical core.
+/// A physical CPU core with its hyperthreads.
 #[derive(Debug)]
-pub(crate) struct Core {
-    /// At least one.
+pub(crate) struct Core/*>PhysicalCore*/ {
+    /// The core's logical CPUs. There is at least one.
     pub(crate) threads: Cpus,
-    pub(crate) node: usize,
+    pub(crate) node/*>numa_node*/: usize,
 }
 
+/// The host's logical CPUs, grouped into physical cores.
 #[derive(Debug)]
-pub(crate) struct Topology {
+pub(crate) struct Topology/*>CpuTopology*/ {
+    /// All online CPUs, including isolated ones.
     pub(crate) online: Cpus,
-    /// By their first CPU. CPUs of `isolcpus` are left out: a process can't use them unless it was started there.
+    /// The physical cores, ordered by their first CPU. CPUs of `isolcpus` are left out: a process
+    /// can't use them unless it was started on them.
     pub(crate) cores: Vec<Core>,
 }
 
 impl Topology {
-    pub(crate) fn of(host: &Host) -> Self {
-        let list = |path: &str| {
+    /// Reads the topology from `/sys/devices/system`.
+    pub(crate) fn of/*>read*/(host: &Host) -> Self {
+        let read_list = |path: &str| {
             let text = host.line(&format!("/sys/devices/system/{path}"));
             text.and_then(|t| cpus::from_list(&t)).unwrap_or_default()
         };
-        let mut nodes = BTreeMap::new();
+        let mut node_by_cpu = BTreeMap::new();
         for node in host.numbered("/sys/devices/system/node", "node") {
-            let cpus = list(&format!("node/node{node}/cpulist"));
-            nodes.extend(cpus.into_iter().map(|cpu| (cpu, node)));
+            let cpus = read_list(&format!("node/node{node}/cpulist"));
+            node_by_cpu.extend(cpus.into_iter().map(|cpu| (cpu, node)));
         }
-        let online = list("cpu/online");
-        let mut left = &online - &list("cpu/isolated");
+        let online = read_list("cpu/online");
+        let mut remaining = &online - &read_list("cpu/isolated");
         let mut cores = Vec::new();
-        while let Some(cpu) = left.pop_first() {
-            let mut threads = &list(&format!("cpu/cpu{cpu}/topology/thread_siblings_list")) & &left;
-            left = &left - &threads;
+        while let Some(cpu) = remaining.pop_first() {
+            let mut threads = &read_list(&format!("cpu/cpu{cpu}/topology/thread_siblings_list")) & &remaining;
+            remaining = &remaining - &threads;
             threads.insert(cpu);
-            let node = nodes.get(&cpu).copied().unwrap_or(0);
+            let node = node_by_cpu.get(&cpu).copied().unwrap_or(0);
             cores.push(Core { threads, node });
         }
         Self { online, cores }
     }
 
-    /// All CPUs of the cores that pass.
-    pub(crate) fn cpus(&self, passes: impl Fn(&Core) -> bool) -> Cpus {
-        let cores = self.cores.iter().filter(|core| passes(core));
+    /// Returns the logical CPUs of all cores that satisfy `predicate`.
+    pub(crate) fn cpus/*>cpus_where*/(&self, predicate: impl Fn(&Core) -> bool) -> Cpus {
+        let cores = self.cores.iter().filter(|core| predicate(core));
         cores.flat_map(|core| &core.threads).copied().collect()
     }
 
-    pub(crate) fn has_several_nodes(&self) -> bool {
-        self.cores.windows(2).any(|two| two[0].node != two[1].node)
+    pub(crate) fn has_several_nodes/*>has_several_numa_nodes*/(&self) -> bool {
+        self.cores.windows(2).any(|pair| pair[0].node != pair[1].node)
     }
 }

@@ -6,41 +6,46 @@ use crate::finding::Finding;
 use crate::host::{Device, Host};
 use crate::value::{Change, Form};
 
-const IRQBALANCE_SETTINGS: [&str; 2] = ["/etc/default/irqbalance", "/etc/sysconfig/irqbalance"];
+const IRQBALANCE_SETTINGS/*>IRQBALANCE_CONFIG_FILES*/: [&str; 2] = ["/etc/default/irqbalance", "/etc/sysconfig/irqbalance"];
 
-/// One of the kernel's files that names CPUs.
-struct Affinity {
+/// A kernel file that assigns an interrupt or a receive queue to CPUs, with its current value.
+struct Affinity/*>AffinityFile*/ {
     path: String,
     cpus: Cpus,
 }
 
 impl Affinity {
-    fn read(machine: &Machine, form: Form, path: String) -> Option<Self> {
-        let cpus = form.cpus(&form.read(machine.host, &path)?)?;
+    /// Reads the file, or returns `None` if it is missing or malformed.
+    fn read(machine: &Machine, value_format: Form, path: String) -> Option<Self> {
+        let cpus = value_format.cpus(&value_format.read(machine.host, &path)?)?;
         Some(Self { path, cpus })
     }
 
-    fn change(&self, form: Form, to: &Cpus) -> Change {
+    /// Returns the write that assigns the CPUs `to`.
+    fn change/*>change_to*/(&self, value_format: Form, to: &Cpus) -> Change {
         Change {
             path: self.path.clone(),
-            form,
-            from: form.spell(&self.cpus),
-            to: form.spell(to),
+            form: value_format,
+            from: value_format.spell(&self.cpus),
+            to: value_format.spell(to),
         }
     }
 }
 
-/// Each interrupt gets one CPU, in turns. Given several, an interrupt controller may send all to the first.
-pub(super) fn movable(machine: &Machine, row: Finding, device: &Device) -> Finding {
+/// Checks that a device's movable interrupts run on spare CPUs, and plans to move those that don't.
+///
+/// Each interrupt gets a single CPU, round-robin. Given several CPUs, an interrupt controller may
+/// send all interrupts to the first.
+pub(super) fn movable/*>check_movable_interrupts*/(machine: &Machine, finding: Finding, device: &Device) -> Finding {
     let (_, interrupts) = managed_and_movable(machine, device);
     if interrupts.is_empty() {
-        return row;
+        return finding;
     }
-    let now = cpus::named(&union(&interrupts));
-    let near = machine.layout.spare_near(&machine.topology, device.node);
+    let current = cpus::named(&union(&interrupts));
+    let nearby_spare = machine.layout.spare_near(&machine.topology, device.node);
     let mut proposed = Cpus::new();
     let mut changes = Vec::new();
-    for (interrupt, cpu) in interrupts.iter().zip(near.iter().cycle()) {
+    for (interrupt, cpu) in interrupts.iter().zip(nearby_spare.iter().cycle()) {
         if interrupt.cpus.is_subset(&machine.layout.spare) {
             proposed.extend(&interrupt.cpus);
         } else {
@@ -48,61 +53,65 @@ pub(super) fn movable(machine: &Machine, row: Finding, device: &Device) -> Findi
             changes.push(interrupt.change(Form::CpuList, &[*cpu].into()));
         }
     }
-    row.change(now, cpus::named(&proposed), changes)
+    finding.change(current, cpus::named(&proposed), changes)
 }
 
-pub(super) fn managed(machine: &Machine, row: Finding, device: &Device) -> Finding {
+/// Checks whether `isolcpus=managed_irq` would move any of a device's kernel-managed interrupts off
+/// the broker's CPUs.
+pub(super) fn managed/*>check_managed_interrupts*/(machine: &Machine, finding: Finding, device: &Device) -> Finding {
     let (interrupts, _) = managed_and_movable(machine, device);
     if interrupts.is_empty() {
-        return row.good("none");
+        return finding.good("none");
     }
     let layout = &machine.layout;
-    let now = cpus::named(&union(&interrupts));
+    let current = cpus::named(&union(&interrupts));
     let avoided = avoided_at_boot(machine);
     // The kernel chooses among the CPUs of an interrupt's own mask, and never beyond them.
-    let has_choice = |interrupt: &Affinity| {
+    let can_move_away = |interrupt: &Affinity| {
         let exposed = &(&interrupt.cpus & &layout.broker) - &avoided;
         !exposed.is_empty() && !interrupt.cpus.is_disjoint(&layout.spare)
     };
-    if !interrupts.iter().any(has_choice) {
-        return row.note(now);
+    if !interrupts.iter().any(can_move_away) {
+        return finding.note(current);
     }
     let broker = cpus::list(&layout.broker);
-    row.manual(now, &broker).shown_as(format!("avoid {broker}"))
+    finding.manual(current, &broker).shown_as(format!("avoid {broker}"))
 }
 
-pub(super) fn packet_steering(machine: &Machine, row: Finding, card: &Device) -> Finding {
-    let folder = format!("{}/queues", card.folder);
-    let form = Form::CpuMask;
-    let numbers = machine.host.numbered(&folder, "rx-").into_iter();
-    let read = |queue| Affinity::read(machine, form, format!("{folder}/rx-{queue}/rps_cpus"));
+/// Checks that receive packet steering (RPS) hands a card's packets only to spare CPUs.
+pub(super) fn packet_steering/*>check_packet_steering*/(machine: &Machine, finding: Finding, card: &Device) -> Finding {
+    let dir = format!("{}/queues", card.folder);
+    let value_format = Form::CpuMask;
+    let numbers = machine.host.numbered(&dir, "rx-").into_iter();
+    let read = |queue| Affinity::read(machine, value_format, format!("{dir}/rx-{queue}/rps_cpus"));
     let queues: Vec<Affinity> = numbers.filter_map(read).collect();
     if queues.is_empty() {
-        return row;
+        return finding;
     }
-    let near = machine.layout.spare_near(&machine.topology, card.node);
-    let is_wrong = |q: &&Affinity| !near.is_empty() && !q.cpus.is_subset(&machine.layout.spare);
+    let nearby_spare = machine.layout.spare_near(&machine.topology, card.node);
+    let needs_change = |q: &&Affinity| !nearby_spare.is_empty() && !q.cpus.is_subset(&machine.layout.spare);
     let changes = queues
         .iter()
-        .filter(is_wrong)
-        .map(|q| q.change(form, &near));
-    row.change(
+        .filter(needs_change)
+        .map(|q| q.change(value_format, &nearby_spare));
+    finding.change(
         cpus::named(&union(&queues)),
-        cpus::named(&near),
+        cpus::named(&nearby_spare),
         changes.collect(),
     )
 }
 
-pub(super) fn irqbalance(machine: &Machine, row: Finding) -> Finding {
+/// Checks that irqbalance is not running, or is banned from all CPUs but the spare ones.
+pub(super) fn irqbalance/*>check_irqbalance*/(machine: &Machine, finding: Finding) -> Finding {
     let host = machine.host;
     let mut processes = host.numbered("/proc", "").into_iter();
-    let is_it =
+    let is_irqbalance =
         |pid: &usize| host.line(&format!("/proc/{pid}/comm")).as_deref() == Some("irqbalance");
-    let Some(pid) = processes.find(is_it) else {
-        return row.good("not running");
+    let Some(pid) = processes.find(is_irqbalance) else {
+        return finding.good("not running");
     };
     let banned = banned_by_irqbalance(host, pid).unwrap_or_default();
-    let now = if banned.is_empty() {
+    let current = if banned.is_empty() {
         "running".to_owned()
     } else {
         format!("avoids {}", cpus::list(&banned))
@@ -110,19 +119,22 @@ pub(super) fn irqbalance(machine: &Machine, row: Finding) -> Finding {
     let spare = &machine.layout.spare;
     let to_ban = &machine.topology.online - spare;
     if spare.is_empty() || to_ban.is_subset(&banned) {
-        return row.good(now);
+        return finding.good(current);
     }
     let to_ban = cpus::list(&to_ban);
-    row.manual(now, &to_ban).shown_as(format!("avoid {to_ban}"))
+    finding.manual(current, &to_ban).shown_as(format!("avoid {to_ban}"))
 }
 
-/// As irqbalance decides: by the mask, else by the list, else by the kernel's command line. Only root may read the
-/// environment of the process. Others read the file that it comes from, where the last line of a name counts.
+/// Returns the CPUs that irqbalance avoids. As in irqbalance, the mask takes precedence over the
+/// list, and the list over the kernel's command line.
+///
+/// Only root may read the environment of the process. For other users, this reads the configuration
+/// file instead, in which the last assignment of a variable wins.
 fn banned_by_irqbalance(host: &Host, pid: usize) -> Option<Cpus> {
-    let of_file = || IRQBALANCE_SETTINGS.iter().find_map(|path| host.text(path));
+    let read_config_file = || IRQBALANCE_SETTINGS.iter().find_map(|path| host.text(path));
     let text = host
         .text(&format!("/proc/{pid}/environ"))
-        .or_else(of_file)
+        .or_else(read_config_file)
         .unwrap_or_default();
     let value = |name: &str| {
         let mut pairs = text
@@ -131,7 +143,7 @@ fn banned_by_irqbalance(host: &Host, pid: usize) -> Option<Cpus> {
         let (_, value) = pairs.find(|(key, _)| key.trim() == name)?;
         Some(value.trim().trim_matches(['"', '\''])).filter(|value| !value.is_empty())
     };
-    let of_kernel =
+    let read_kernel_list =
         |file: &str| cpus::from_list(&host.line(&format!("/sys/devices/system/cpu/{file}"))?);
     match (
         value("IRQBALANCE_BANNED_CPUS"),
@@ -142,23 +154,27 @@ fn banned_by_irqbalance(host: &Host, pid: usize) -> Option<Cpus> {
         (None, None) => Some(
             ["isolated", "nohz_full"]
                 .into_iter()
-                .filter_map(of_kernel)
+                .filter_map(read_kernel_list)
                 .flatten()
                 .collect(),
         ),
     }
 }
 
-/// Newer kernels make the file of a managed interrupt read-only.
-fn managed_and_movable(machine: &Machine, device: &Device) -> (Vec<Affinity>, Vec<Affinity>) {
+/// Returns the affinity files of a device's interrupts: first those that the kernel manages, then
+/// those that can be moved.
+fn managed_and_movable/*>split_managed_and_movable*/(machine: &Machine, device: &Device) -> (Vec<Affinity>, Vec<Affinity>) {
     let numbers = device.interrupts.iter();
     let paths = numbers.map(|number| format!("/proc/irq/{number}/smp_affinity_list"));
-    let all = paths.filter_map(|path| Affinity::read(machine, Form::CpuList, path));
-    all.partition(|one| machine.host.is_read_only(&one.path) || machine.managed.contains(&one.path))
+    let files = paths.filter_map(|path| Affinity::read(machine, Form::CpuList, path));
+    // Newer kernels make the file of a managed interrupt read-only. On older kernels, only a
+    // refused write reveals it.
+    files.partition(|file| machine.host.is_read_only(&file.path) || machine.managed.contains(&file.path))
 }
 
-/// The list of `isolcpus=managed_irq,LIST` on the kernel's command line. Other flags may stand before the list.
-fn avoided_at_boot(machine: &Machine) -> Cpus {
+/// Returns the CPUs of `isolcpus=managed_irq,LIST` on the kernel's command line. Other flags may
+/// precede the list.
+fn avoided_at_boot/*>cpus_isolated_from_managed_irqs*/(machine: &Machine) -> Cpus {
     let line = machine.host.line("/proc/cmdline").unwrap_or_default();
     let values = line.split(' ').filter_map(|w| w.strip_prefix("isolcpus="));
     let parts = values
@@ -167,6 +183,6 @@ fn avoided_at_boot(machine: &Machine) -> Cpus {
     parts.filter_map(cpus::from_list).flatten().collect()
 }
 
-fn union(files: &[Affinity]) -> Cpus {
+fn union/*>union_of_cpus*/(files: &[Affinity]) -> Cpus {
     files.iter().flat_map(|file| &file.cpus).copied().collect()
 }

@@ -1,58 +1,66 @@
-//! Resource limits. Those of this process say nothing about a service, so an installed unit counts instead.
+//! Checks resource limits. A service doesn't inherit the limits of this process, so an installed
+//! systemd unit takes precedence.
 
 use crate::cpus::{self, Cpus};
 use crate::finding::Finding;
 use crate::host::Host;
 use crate::table::Setting;
 
-const UNIT: &str = "corelog.service";
-/// The first that has the unit counts.
-const UNIT_FOLDERS: [&str; 4] = [
+const UNIT_NAME: &str = "corelog.service";
+/// The directories that are searched for the systemd unit. The first match is used.
+const UNIT_FOLDERS/*>UNIT_DIRS*/: [&str; 4] = [
     "/etc/systemd/system",
     "/usr/local/lib/systemd/system",
     "/usr/lib/systemd/system",
     "/lib/systemd/system",
 ];
+/// The index of the soft limit among the two values of a resource limit.
+const SOFT_LIMIT: usize = 0;
+/// The index of the hard limit among the two values of a resource limit.
+const HARD_LIMIT: usize = 1;
 
-/// How one limit is written down.
-pub(super) struct Limit {
-    in_unit: &'static str,
-    in_proc: &'static str,
-    /// Of the soft and the hard limit, the index of the one that binds the broker.
-    binding: usize,
+/// The names under which a resource limit appears in a systemd unit and in `/proc/self/limits`.
+pub(super) struct Limit/*>ResourceLimit*/ {
+    in_unit/*>unit_key*/: &'static str,
+    in_proc/*>proc_label*/: &'static str,
+    /// The value that constrains the broker: [`SOFT_LIMIT`] or [`HARD_LIMIT`].
+    binding/*>effective_index*/: usize,
 }
 
-/// The broker raises its soft limit itself.
+/// The limit on open files. The hard limit counts, because the broker raises its soft limit itself.
 pub(super) const OPEN_FILES: Limit = Limit {
     in_unit: "LimitNOFILE",
     in_proc: "Max open files",
-    binding: 1,
+    binding: HARD_LIMIT,
 };
 
 pub(super) const LOCKED_MEMORY: Limit = Limit {
     in_unit: "LimitMEMLOCK",
     in_proc: "Max locked memory",
-    binding: 0,
+    binding: SOFT_LIMIT,
 };
 
-pub(super) fn limit(host: &Host, setting: &'static Setting, limit: &Limit) -> Finding {
+/// Checks that a resource limit is high enough in the systemd unit, or in this process if no unit
+/// is installed.
+pub(super) fn limit/*>check_limit*/(host: &Host, setting: &'static Setting, limit: &Limit) -> Finding {
     let (subject, values) = match unit(host) {
-        Some(unit) => (UNIT, assigned(&unit, limit.in_unit)),
+        Some(unit) => (UNIT_NAME, assigned(&unit, limit.in_unit)),
         None => ("this shell", host.field("/proc/self/limits", limit.in_proc)),
     };
-    let row = Finding::about(setting, subject);
-    let Some(now) = values.get(limit.binding).or(values.first()) else {
-        return row;
+    let finding = Finding::about(setting, subject);
+    let Some(current) = values.get(limit.binding).or(values.first()) else {
+        return finding;
     };
-    match number(now) {
-        None => row,
-        have if have >= number(&setting.want) => row.good(now),
-        _ => row.manual(now, &setting.want),
+    match number(current) {
+        None => finding,
+        value if value >= number(&setting.want) => finding.good(current),
+        _ => finding.manual(current, &setting.want),
     }
 }
 
-/// The CPUs that the broker is started on. Empty if the unit doesn't say.
-pub(super) fn affinity(host: &Host) -> Cpus {
+/// Returns the CPUs that the broker is started on: the unit's `CPUAffinity`, which may be empty.
+/// Without a unit, returns the affinity of this process.
+pub(super) fn affinity/*>broker_cpu_affinity*/(host: &Host) -> Cpus {
     let lists: Vec<String> = match unit(host) {
         // systemd merges these lines, and an empty one discards those before it.
         Some(unit) => assignments(&unit, "CPUAffinity")
@@ -64,33 +72,35 @@ pub(super) fn affinity(host: &Host) -> Cpus {
     cpus::from_list(&lists.join(",")).unwrap_or_default()
 }
 
-/// The unit, followed by what `systemctl edit` has added.
-fn unit(host: &Host) -> Option<String> {
-    let read = |folder: &&str| host.text(&format!("{folder}/{UNIT}"));
+/// Returns the text of the broker's systemd unit, followed by the drop-in files of
+/// `systemctl edit`.
+fn unit/*>read_unit*/(host: &Host) -> Option<String> {
+    let read = |dir: &&str| host.text(&format!("{dir}/{UNIT_NAME}"));
     let mut text = UNIT_FOLDERS.iter().find_map(read)?;
-    let edits = format!("{}/{UNIT}.d", UNIT_FOLDERS[0]);
-    for name in host.names(&edits).iter().filter(|n| n.ends_with(".conf")) {
+    let drop_in_dir = format!("{}/{UNIT_NAME}.d", UNIT_FOLDERS[0]);
+    for name in host.names(&drop_in_dir).iter().filter(|n| n.ends_with(".conf")) {
         text += "\n";
-        text += &host.text(&format!("{edits}/{name}")).unwrap_or_default();
+        text += &host.text(&format!("{drop_in_dir}/{name}")).unwrap_or_default();
     }
     Some(text)
 }
 
-/// The last `KEY=BOTH` or `KEY=SOFT:HARD`.
-fn assigned(unit: &str, key: &str) -> Vec<String> {
+/// Returns the one or two values of the unit's last `KEY=BOTH` or `KEY=SOFT:HARD`.
+fn assigned/*>limit_values*/(unit: &str, key: &str) -> Vec<String> {
     let values = assignments(unit, key)
         .take(1)
         .flat_map(|value| value.split(':'));
     values.map(str::to_owned).collect()
 }
 
-/// The values of `key`, the last one first.
+/// Returns the values that a systemd unit assigns to `key`, the last one first.
 fn assignments<'a>(unit: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
     let pairs = unit.lines().rev().filter_map(|line| line.split_once('='));
     pairs.filter_map(move |(name, value)| (name.trim() == key).then_some(value.trim()))
 }
 
-fn number(text: &str) -> Option<u64> {
+/// Parses a limit such as `1024` or `64K`. `infinity` and `unlimited` become `u64::MAX`.
+fn number/*>parse_limit*/(text: &str) -> Option<u64> {
     if ["infinity", "unlimited"].contains(&text) {
         return Some(u64::MAX);
     }

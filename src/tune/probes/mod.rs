@@ -1,11 +1,12 @@
-//! One function per probe of the table. Each reads the host and gives findings; none writes.
+//! One function per probe of the table. A probe reads the host and returns findings; it never
+//! writes.
 
 mod disk;
 mod interrupts;
 mod limits;
 mod machine;
 mod processor;
-mod survey;
+mod survey/*>runner*/;
 mod system;
 
 pub use machine::Broker;

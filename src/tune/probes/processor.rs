@@ -1,4 +1,4 @@
-//! The CPUs: which ones the broker takes, their governor and their idle states.
+//! Checks the CPUs: the broker's choice of cores, the frequency governor, and idle states.
 
 use std::collections::BTreeSet;
 
@@ -9,70 +9,76 @@ use crate::finding::{Finding, Verdict};
 use crate::host::{Device, Host};
 use crate::value::{Change, Form};
 
-const CPU: &str = "/sys/devices/system/cpu/cpu";
+const CPU_DIR_PREFIX: &str = "/sys/devices/system/cpu/cpu";
 
-pub(super) fn cores(machine: &Machine, row: Finding) -> Finding {
-    let now = cpus::list(&machine.layout.configured);
+/// Checks the broker's setting `cores`, and that the broker may run on any isolated CPUs that the
+/// setting names.
+pub(super) fn cores/*>check_cores*/(machine: &Machine, finding: Finding) -> Finding {
+    let current = cpus::list(&machine.layout.configured);
     let usable = machine.topology.cpus(|_| true);
     let isolated = &machine.layout.configured - &usable;
     match &machine.layout.proposed {
-        _ if machine.topology.cores.is_empty() => row,
-        None if isolated.is_subset(&affinity(machine.host)) => row.good(now),
+        _ if machine.topology.cores.is_empty() => finding,
+        None if isolated.is_subset(&affinity(machine.host)) => finding.good(current),
         None => {
-            let all = cpus::list(&(&usable | &isolated));
+            let required = cpus::list(&(&usable | &isolated));
             let verdict = Verdict::Manual(format!(
-                "the broker refuses to start, because isolcpus keeps it off {}: set CPUAffinity={all} with \
-                 `systemctl edit corelog`, or start it with `taskset -c {all}`",
+                "the broker refuses to start, because isolcpus keeps it off {}: set CPUAffinity={required} with \
+                 `systemctl edit corelog`, or start it with `taskset -c {required}`",
                 cpus::named(&isolated)
             ));
             Finding {
                 verdict,
-                ..row.manual(now, &format!("CPUAffinity={all}"))
+                ..finding.manual(current, &format!("CPUAffinity={required}"))
             }
         }
-        // `--cores` takes a single number for a count.
-        Some(one) if one.len() == 1 => row.manual(now, &format!("{0}-{0}", cpus::list(one))),
-        Some(several) => row.manual(now, &cpus::list(several)),
+        // `--cores` reads a single number as a count, so write one CPU as a range.
+        Some(single) if single.len() == 1 => finding.manual(current, &format!("{0}-{0}", cpus::list(single))),
+        Some(several) => finding.manual(current, &cpus::list(several)),
     }
 }
 
-pub(super) fn numa(machine: &Machine, row: Finding, device: &Device) -> Finding {
+/// Reports a device's NUMA node as a note, if the host has several nodes.
+pub(super) fn numa/*>check_numa_node*/(machine: &Machine, finding: Finding, device: &Device) -> Finding {
     match device.node {
-        _ if !machine.topology.has_several_nodes() => row.good("the only one"),
-        Some(node) => row.note(node.to_string()),
-        None => row,
+        _ if !machine.topology.has_several_nodes() => finding.good("the only one"),
+        Some(node) => finding.note(node.to_string()),
+        None => finding,
     }
 }
 
-pub(super) fn governor(machine: &Machine, row: Finding) -> Finding {
+/// Checks the frequency governor of all online CPUs. The change is manual if some CPU doesn't offer
+/// the recommended governor.
+pub(super) fn governor/*>check_governor*/(machine: &Machine, finding: Finding) -> Finding {
     let files = |name: &'static str| {
         let online = machine.topology.online.iter();
-        online.map(move |cpu| format!("{CPU}{cpu}/cpufreq/{name}"))
+        online.map(move |cpu| format!("{CPU_DIR_PREFIX}{cpu}/cpufreq/{name}"))
     };
-    let want = &row.setting.want;
+    let recommended = &finding.setting.want;
     let mut offers = files("scaling_available_governors").filter_map(|f| machine.host.line(&f));
-    let is_offered = offers.all(|offer| offer.split(' ').any(|one| one == want));
-    let row = machine.compare(row, files("scaling_governor"));
-    match row.now.clone() {
-        Some(now) if row.verdict.deviates() && !is_offered => row.manual(now, want),
-        _ => row,
+    let is_offered = offers.all(|offer| offer.split(' ').any(|name| name == recommended));
+    let finding = machine.compare(finding, files("scaling_governor"));
+    match finding.now.clone() {
+        Some(current) if finding.verdict.deviates() && !is_offered => finding.manual(current, recommended),
+        _ => finding,
     }
 }
 
-pub(super) fn idle_states(machine: &Machine, row: Finding) -> Finding {
+/// Checks that idle states are disabled if their wake-up latency exceeds the table's limit.
+pub(super) fn idle_states/*>check_idle_states*/(machine: &Machine, finding: Finding) -> Finding {
     let host = machine.host;
-    let wake_up_us_max: u64 = row.setting.want.parse().expect("tests read the table");
-    let mut is_shown = false;
+    let wake_up_us_max: u64 = finding.setting.want.parse().expect("the table's wake-up latency is a number");
+    let mut has_idle_states = false;
     let mut names = BTreeSet::new();
     let mut changes = Vec::new();
     for cpu in &machine.topology.online {
         let states = sleep_states(host, *cpu);
-        is_shown |= !states.is_empty();
-        // Without the first one, an idle CPU would poll.
-        for (folder, name) in states.into_iter().skip(1) {
-            let wake_up_us = host.line(&format!("{folder}/latency"));
+        has_idle_states |= !states.is_empty();
+        // Keep the shallowest state. Without it, an idle CPU would poll.
+        for (dir, name) in states.into_iter().skip(1) {
+            let wake_up_us = host.line(&format!("{dir}/latency"));
             let is_deep = wake_up_us.and_then(|us| us.parse().ok()) > Some(wake_up_us_max);
-            let path = format!("{folder}/disable");
+            let path = format!("{dir}/disable");
             let form = Form::Disabled;
             if let Some(from) = form.read(host, &path).filter(|from| is_deep && from == "0") {
                 let to = "1".to_owned();
@@ -87,19 +93,20 @@ pub(super) fn idle_states(machine: &Machine, row: Finding) -> Finding {
         }
     }
     match Vec::from_iter(names).join(", ") {
-        _ if !is_shown => row,
-        names if names.is_empty() => row.good("disabled"),
-        names => row.change(names, "disabled".to_owned(), changes),
+        _ if !has_idle_states => finding,
+        names if names.is_empty() => finding.good("disabled"),
+        names => finding.change(names, "disabled".to_owned(), changes),
     }
 }
 
-/// The folder and the name of each state in which the CPU doesn't poll, the shallowest first.
+/// Returns the sysfs directory and the name of each idle state in which the CPU doesn't poll,
+/// shallowest first.
 fn sleep_states(host: &Host, cpu: usize) -> Vec<(String, String)> {
-    let folder = format!("{CPU}{cpu}/cpuidle");
-    let states = host.numbered(&folder, "state").into_iter().map(|state| {
-        let folder = format!("{folder}/state{state}");
-        let name = host.line(&format!("{folder}/name"));
-        (folder, name.unwrap_or_else(|| format!("state{state}")))
+    let dir = format!("{CPU_DIR_PREFIX}{cpu}/cpuidle");
+    let states = host.numbered(&dir, "state").into_iter().map(|state| {
+        let dir = format!("{dir}/state{state}");
+        let name = host.line(&format!("{dir}/name"));
+        (dir, name.unwrap_or_else(|| format!("state{state}")))
     });
     states.filter(|(_, name)| name != "POLL").collect()
 }

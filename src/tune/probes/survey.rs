@@ -8,27 +8,29 @@ use crate::finding::Finding;
 use crate::host::{Device, Disks, Host, Mount};
 use crate::table::{Probe, Selection, Setting};
 
-/// A host, compared with the table.
+/// The result of comparing a host with the table of recommended settings.
 #[derive(Debug)]
-pub struct Survey {
-    /// In the table's order. Each selected setting has at least one.
+pub struct Survey/*>HostReport*/ {
+    /// The findings in the table's order. Each selected setting has at least one.
     pub findings: Vec<Finding>,
     /// The CPUs that the broker has or should get, ascending.
     pub cpus: Vec<usize>,
-    /// The names of the physical disks below the data directory.
+    /// The names of the physical disks that back the data directory.
     pub disks: Vec<String>,
 }
 
-/// Only reads, and needs no root. What the host doesn't show is `Unknown`.
-pub fn survey(host: &Host, broker: &Broker, selection: &Selection) -> Survey {
+/// Checks the selected settings of a host. It only reads, and doesn't need root. A setting that the
+/// host doesn't expose is `Unknown`.
+pub fn survey/*>inspect_host*/(host: &Host, broker: &Broker, selection: &Selection) -> Survey {
     let machine = Machine::of(host, broker);
     let mut findings = Vec::new();
     for setting in Setting::all().iter().filter(|s| selection.has(&s.id)) {
-        let found = probe(&machine, setting);
-        if found.is_empty() {
+        let setting_findings = probe(&machine, setting);
+        // A probe that runs per device returns nothing if there is no such device.
+        if setting_findings.is_empty() {
             findings.push(Finding::about(setting, "this host"));
         }
-        findings.extend(found);
+        findings.extend(setting_findings);
     }
     Survey {
         findings,
@@ -37,79 +39,84 @@ pub fn survey(host: &Host, broker: &Broker, selection: &Selection) -> Survey {
     }
 }
 
-/// One sentence, with the remedy, for each setting that keeps flushes of the folder `data` from its disks. `data` is an
-/// absolute path. It reads only the mounts and these disks, so that each start can afford it.
-pub fn dropped_flushes(host: &Host, data: &Path) -> Vec<String> {
-    let Some(mount) = Mount::of(host, data) else {
+/// Returns a warning, with the remedy, for each setting that keeps flushes in `data_dir` from
+/// reaching its disks.
+///
+/// `data_dir` is an absolute path. Only the mounts and these disks are read, which is cheap enough
+/// for every start of a broker.
+pub fn dropped_flushes/*>dropped_flush_warnings*/(host: &Host, data_dir: &Path) -> Vec<String> {
+    let Some(mount) = Mount::of(host, data_dir) else {
         return Vec::new();
     };
     let disks = Disks::below(host, &mount);
     let mut findings = Vec::new();
     for setting in Setting::all() {
-        let row = |subject: &str| Finding::about(setting, subject);
+        let new_finding = |subject: &str| Finding::about(setting, subject);
         match setting.probe {
             Probe::WriteCache => {
                 findings.extend(
                     disks
                         .all()
-                        .map(|d| disk::write_cache(host, row(&d.name), d)),
+                        .map(|d| disk::write_cache(host, new_finding(&d.name), d)),
                 );
             }
             Probe::Barriers => {
-                findings.push(disk::barriers(Some(&mount), row(&data.to_string_lossy())))
+                findings.push(disk::barriers(Some(&mount), new_finding(&data_dir.to_string_lossy())))
             }
             _ => {}
         }
     }
-    let sentence = |found: &Finding| {
-        let name = &found.name;
-        let now = found.now.as_ref()?;
-        let how = found.verdict.by_hand()?;
+    let warning = |finding: &Finding| {
+        let name = &finding.name;
+        let current = finding.now.as_ref()?;
+        let remedy = finding.verdict.by_hand()?;
         Some(format!(
-            "flushes don't reach the disk ({name}: {now}), so {how}"
+            "flushes don't reach the disk ({name}: {current}), so {remedy}"
         ))
     };
-    findings.iter().filter_map(sentence).collect()
+    findings.iter().filter_map(warning).collect()
 }
 
-fn probe(machine: &Machine, setting: &'static Setting) -> Vec<Finding> {
-    type OfDevice = fn(&Machine, Finding, &Device) -> Finding;
-    let of_host = |probe: fn(&Machine, Finding) -> Finding| {
+/// Runs a setting's probe, and returns one finding for the host or one per device.
+fn probe/*>run_probe*/(machine: &Machine, setting: &'static Setting) -> Vec<Finding> {
+    /// A probe that checks one disk or network card.
+    type DeviceProbe = fn(&Machine, Finding, &Device) -> Finding;
+    let on_host = |probe: fn(&Machine, Finding) -> Finding| {
         vec![probe(machine, Finding::about(setting, &machine.data))]
     };
-    let of_each = |devices: &mut dyn Iterator<Item = &Device>, probe: OfDevice| {
-        let rows = devices.map(|d| probe(machine, Finding::about(setting, &d.name), d));
-        rows.collect::<Vec<_>>()
+    let on_devices = |devices: &mut dyn Iterator<Item = &Device>, probe: DeviceProbe| {
+        let findings = devices.map(|d| probe(machine, Finding::about(setting, &d.name), d));
+        findings.collect::<Vec<_>>()
     };
     let disks = &machine.disks;
     let cards = &machine.cards;
     match setting.probe {
-        Probe::Sysctl => of_host(system::sysctl),
-        Probe::File => of_host(system::file),
-        Probe::Kernel => of_host(system::kernel),
-        Probe::IoUring => of_host(system::io_uring),
-        Probe::Seccomp => of_host(system::seccomp),
-        Probe::ClockSource => of_host(system::clock_source),
-        Probe::Swap => of_host(system::swap),
+        Probe::Sysctl => on_host(system::sysctl),
+        Probe::File => on_host(system::file),
+        Probe::Kernel => on_host(system::kernel),
+        Probe::IoUring => on_host(system::io_uring),
+        Probe::Seccomp => on_host(system::seccomp),
+        Probe::ClockSource => on_host(system::clock_source),
+        Probe::Swap => on_host(system::swap),
         Probe::OpenFiles => vec![limits::limit(machine.host, setting, &limits::OPEN_FILES)],
         Probe::LockedMemory => vec![limits::limit(machine.host, setting, &limits::LOCKED_MEMORY)],
-        Probe::Cores => of_host(processor::cores),
-        Probe::Governor => of_host(processor::governor),
-        Probe::IdleStates => of_host(processor::idle_states),
-        Probe::Numa => of_each(&mut machine.devices(), processor::numa),
-        Probe::NetworkInterrupts => of_each(&mut cards.iter(), interrupts::movable),
-        Probe::DiskInterrupts => of_each(&mut disks.physical.iter(), interrupts::movable),
-        Probe::ManagedInterrupts => of_each(&mut machine.devices(), interrupts::managed),
-        Probe::PacketSteering => of_each(&mut cards.iter(), interrupts::packet_steering),
-        Probe::Irqbalance => of_host(interrupts::irqbalance),
-        Probe::Queue => of_each(&mut disks.with_queues(machine.host), disk::queue),
-        Probe::WriteCache => of_each(&mut disks.all(), |machine, row, disk| {
-            disk::write_cache(machine.host, row, disk)
+        Probe::Cores => on_host(processor::cores),
+        Probe::Governor => on_host(processor::governor),
+        Probe::IdleStates => on_host(processor::idle_states),
+        Probe::Numa => on_devices(&mut machine.devices(), processor::numa),
+        Probe::NetworkInterrupts => on_devices(&mut cards.iter(), interrupts::movable),
+        Probe::DiskInterrupts => on_devices(&mut disks.physical.iter(), interrupts::movable),
+        Probe::ManagedInterrupts => on_devices(&mut machine.devices(), interrupts::managed),
+        Probe::PacketSteering => on_devices(&mut cards.iter(), interrupts::packet_steering),
+        Probe::Irqbalance => on_host(interrupts::irqbalance),
+        Probe::Queue => on_devices(&mut disks.with_queues(machine.host), disk::queue),
+        Probe::WriteCache => on_devices(&mut disks.all(), |machine, finding, disk| {
+            disk::write_cache(machine.host, finding, disk)
         }),
-        Probe::DiskKind => of_each(&mut disks.physical.iter(), disk::kind),
-        Probe::FileSystem => of_host(disk::file_system),
-        Probe::AccessTimes => of_host(disk::access_times),
-        Probe::Barriers => of_host(|machine, row| disk::barriers(machine.mount.as_ref(), row)),
-        Probe::Trim => of_host(disk::trim),
+        Probe::DiskKind => on_devices(&mut disks.physical.iter(), disk::kind),
+        Probe::FileSystem => on_host(disk::file_system),
+        Probe::AccessTimes => on_host(disk::access_times),
+        Probe::Barriers => on_host(|machine, finding| disk::barriers(machine.mount.as_ref(), finding)),
+        Probe::Trim => on_host(disk::trim),
     }
 }

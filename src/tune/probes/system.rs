@@ -1,73 +1,80 @@
-//! The kernel: its version, io_uring, sysctls, the clock and swap.
+//! Checks the kernel: its version, io_uring, sysctls, the clock source and swap.
 
 use super::machine::Machine;
 use crate::finding::Finding;
 use crate::value::{Change, Form};
 
-const CLOCK: &str = "/sys/devices/system/clocksource/clocksource0";
+const CLOCK_SOURCE_DIR: &str = "/sys/devices/system/clocksource/clocksource0";
 
-pub(super) fn sysctl(machine: &Machine, row: Finding) -> Finding {
-    let path = format!("/proc/sys/{}", row.setting.id.replace('.', "/"));
-    machine.compare(row, [path])
+/// Checks the sysctl whose name is the setting's id.
+pub(super) fn sysctl/*>check_sysctl*/(machine: &Machine, finding: Finding) -> Finding {
+    let path = format!("/proc/sys/{}", finding.setting.id.replace('.', "/"));
+    machine.compare(finding, [path])
 }
 
-pub(super) fn file(machine: &Machine, row: Finding) -> Finding {
-    let path = row.setting.path.clone();
-    machine.compare(row, [path])
+/// Checks the kernel file at the setting's `path`.
+pub(super) fn file/*>check_file*/(machine: &Machine, finding: Finding) -> Finding {
+    let path = finding.setting.path.clone();
+    machine.compare(finding, [path])
 }
 
-pub(super) fn kernel(machine: &Machine, row: Finding) -> Finding {
+/// Checks that the kernel has at least the table's major and minor version.
+pub(super) fn kernel/*>check_kernel_version*/(machine: &Machine, finding: Finding) -> Finding {
     let version = |text: &str| -> Option<(u32, u32)> {
         let mut numbers = text.split(|c: char| !c.is_ascii_digit());
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     };
     let release = machine.host.line("/proc/sys/kernel/osrelease");
     let release = release.unwrap_or_default();
-    let want = &row.setting.want;
+    let required = &finding.setting.want;
     match version(&release) {
-        None => row,
-        now if now >= version(want) => row.good(release),
-        _ => row.manual(release, &format!("{want} or later")),
+        None => finding,
+        current if current >= version(required) => finding.good(release),
+        _ => finding.manual(release, &format!("{required} or later")),
     }
 }
 
-/// An operator who has given io_uring to one group has decided already.
-pub(super) fn io_uring(machine: &Machine, row: Finding) -> Finding {
+/// Checks that io_uring is enabled. A restriction to one group is the operator's decision, and only
+/// gets a note.
+pub(super) fn io_uring/*>check_io_uring*/(machine: &Machine, finding: Finding) -> Finding {
     let read = |name| machine.host.line(&format!("/proc/sys/kernel/{name}"));
     match (read("io_uring_disabled"), read("io_uring_group")) {
         (Some(level), Some(group)) if level == "1" && group != "-1" => {
-            row.note(format!("1, allowed to group {group}"))
+            finding.note(format!("1, allowed to group {group}"))
         }
-        _ => sysctl(machine, row),
+        _ => sysctl(machine, finding),
     }
 }
 
-/// No file says what a filter forbids.
-pub(super) fn seccomp(machine: &Machine, row: Finding) -> Finding {
+/// Reports whether this process runs under seccomp. That is only a note, because no file shows what
+/// a filter forbids.
+pub(super) fn seccomp/*>check_seccomp*/(machine: &Machine, finding: Finding) -> Finding {
     match machine.host.field("/proc/self/status", "Seccomp:").first() {
-        None => row,
-        Some(mode) if mode == "0" => row.good("none"),
-        Some(_) => row.note("on"),
+        None => finding,
+        Some(mode) if mode == "0" => finding.good("none"),
+        Some(_) => finding.note("on"),
     }
 }
 
-pub(super) fn clock_source(machine: &Machine, row: Finding) -> Finding {
-    let setting = row.setting;
+/// Checks that the clock source is a fast one, and otherwise proposes the first fast one that the
+/// kernel offers.
+pub(super) fn clock_source/*>check_clock_source*/(machine: &Machine, finding: Finding) -> Finding {
+    let setting = finding.setting;
     let form = Form::Text;
-    let path = format!("{CLOCK}/current_clocksource");
+    let path = format!("{CLOCK_SOURCE_DIR}/current_clocksource");
     let Some(from) = form.read(machine.host, &path) else {
-        return row;
+        return finding;
     };
     if setting.instead_of(&from).is_none() {
-        return row.good(from);
+        return finding.good(from);
     }
-    let offered = machine.host.line(&format!("{CLOCK}/available_clocksource"));
+    let offered = machine.host.line(&format!("{CLOCK_SOURCE_DIR}/available_clocksource"));
     let offered = offered.unwrap_or_default();
-    let is_offered = |good: &&str| offered.split(' ').any(|one| one == *good);
+    let is_offered = |good: &&str| offered.split(' ').any(|source| source == *good);
     let Some(to) = setting.good_values().find(is_offered).map(str::to_owned) else {
-        return row.manual(from, &setting.want);
+        return finding.manual(from, &setting.want);
     };
-    row.change(
+    finding.change(
         from.clone(),
         to.clone(),
         vec![Change {
@@ -79,11 +86,12 @@ pub(super) fn clock_source(machine: &Machine, row: Finding) -> Finding {
     )
 }
 
-pub(super) fn swap(machine: &Machine, row: Finding) -> Finding {
+/// Checks that no swap space is active.
+pub(super) fn swap/*>check_swap*/(machine: &Machine, finding: Finding) -> Finding {
     // The first line has the names of the columns.
     match machine.host.text("/proc/swaps") {
-        None => row,
-        Some(table) if table.lines().count() > 1 => row.good_or_manual("on"),
-        Some(_) => row.good_or_manual("off"),
+        None => finding,
+        Some(table) if table.lines().count() > 1 => finding.good_or_manual("on"),
+        Some(_) => finding.good_or_manual("off"),
     }
 }

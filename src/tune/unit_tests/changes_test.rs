@@ -1,5 +1,5 @@
-//! `apply` and `undo`. The faults: a kill before any write, a kernel that refuses or ignores a write, a reboot, and
-//! somebody else who changes a value.
+//! Tests of `apply` and `undo`. The injected faults are a kill before any write, a kernel that
+//! refuses or ignores a write, a reboot, and a value that somebody else changes.
 
 use std::cell::Cell;
 use std::env::temp_dir;
@@ -11,26 +11,28 @@ use super::made_up::{NVME0, Tree};
 use crate::{Broker, Cores, Host, Kind, Outcome, Selection, Verdict, apply, survey, undo};
 
 const SWAPPINESS: &str = "/proc/sys/vm/swappiness";
-const FORMER: &str = "/var/lib/corelog-tune/former.json";
+const FORMER/*>UNDO_STATE_FILE*/: &str = "/var/lib/corelog-tune/former.json";
 
 fn host(tree: &Tree) -> Host {
     Host::at(tree.root()).unwrap()
 }
 
-/// `answer` is asked before each write. If it has an answer, the file stays as it is.
-fn host_with(tree: &Tree, answer: impl Fn(&Path) -> Option<io::Result<()>> + 'static) -> Host {
+/// Returns a host that calls `intercept` before each write. If that returns a result, the file is
+/// not written.
+fn host_with/*>intercepted_host*/(tree: &Tree, intercept: impl Fn(&Path) -> Option<io::Result<()>> + 'static) -> Host {
     let writer =
-        move |path: &Path, value: &str| answer(path).unwrap_or_else(|| fs::write(path, value));
+        move |path: &Path, value: &str| intercept(path).unwrap_or_else(|| fs::write(path, value));
     host(tree).with_writer(Box::new(writer))
 }
 
-/// Whether `work` was killed, after so many writes.
+/// Runs `work`, and kills it if it attempts more than `writes` writes. Returns whether it was
+/// killed.
 fn is_killed(tree: &Tree, writes: usize, work: impl Fn(&Host) -> Vec<String>) -> bool {
-    let left = Cell::new(writes);
-    let host = host_with(tree, move |_| match left.get() {
+    let writes_left = Cell::new(writes);
+    let host = host_with(tree, move |_| match writes_left.get() {
         0 => resume_unwind(Box::new("killed")),
         count => {
-            left.set(count - 1);
+            writes_left.set(count - 1);
             None
         }
     });
@@ -42,7 +44,7 @@ fn broker(cores: Cores) -> Broker {
     Broker { data, cores }
 }
 
-fn lines(outcomes: &[Outcome]) -> Vec<String> {
+fn lines/*>format_outcomes*/(outcomes: &[Outcome]) -> Vec<String> {
     let line = |o: &Outcome| {
         format!(
             "{} | {} | {} | {}",
@@ -55,7 +57,7 @@ fn lines(outcomes: &[Outcome]) -> Vec<String> {
     outcomes.iter().map(line).collect()
 }
 
-fn applied(host: &Host) -> Vec<String> {
+fn applied/*>apply_all*/(host: &Host) -> Vec<String> {
     lines(
         &apply(host, &broker(Cores::All), &Selection::default())
             .unwrap()
@@ -63,12 +65,12 @@ fn applied(host: &Host) -> Vec<String> {
     )
 }
 
-fn undone(host: &Host) -> Vec<String> {
+fn undone/*>undo_all*/(host: &Host) -> Vec<String> {
     lines(&undo(host, &Selection::default()).unwrap().outcomes)
 }
 
 #[track_caller]
-fn has(lines: &[String], expected: &str) {
+fn has/*>assert_has_line*/(lines: &[String], expected: &str) {
     assert!(lines.iter().any(|line| line == expected), "{lines:#?}");
 }
 
@@ -77,22 +79,22 @@ fn apply_leaves_only_what_is_done_by_hand_and_undo_takes_all_back() {
     for tree in [Tree::server(&temp_dir()), Tree::cloud(&temp_dir())] {
         let before = tree.values();
         let host = host(&tree);
-        let done = apply(&host, &broker(Cores::All), &Selection::default()).unwrap();
+        let report = apply(&host, &broker(Cores::All), &Selection::default()).unwrap();
         assert!(
-            done.outcomes
+            report.outcomes
                 .iter()
-                .all(|one| one.effect.word() == "changed")
+                .all(|outcome| outcome.effect.word() == "changed")
         );
-        assert!(done.by_hand.iter().any(|one| one.name == "--cores"));
+        assert!(report.by_hand.iter().any(|finding| finding.name == "--cores"));
         assert_eq!(tree.get(SWAPPINESS), "1");
-        let found = survey(&host, &broker(Cores::All), &Selection::default()).findings;
+        let findings = survey(&host, &broker(Cores::All), &Selection::default()).findings;
         assert!(
-            !found
+            !findings
                 .iter()
-                .any(|one| matches!(one.verdict, Verdict::Change(_)))
+                .any(|finding| matches!(finding.verdict, Verdict::Change(_)))
         );
         assert_eq!(applied(&host), [""; 0]);
-        assert_eq!(undone(&host).len(), done.outcomes.len());
+        assert_eq!(undone(&host).len(), report.outcomes.len());
         assert_eq!(tree.values(), before);
         assert_eq!(undone(&host), [""; 0]);
     }
@@ -110,7 +112,8 @@ fn the_kernel_gets_its_own_spellings() {
         [200, 201, 202, 203, 204].map(cpu),
         ["16", "17", "48", "49", "16"]
     );
-    // A bridge, the system's disk, a card that is down, and a managed interrupt.
+    // These stay unchanged: a bridge, the system's disk, a card that is down, and a managed
+    // interrupt.
     assert_eq!(
         [30, 40, 210, 101].map(cpu),
         ["0-63", "0-63", "0-63", "18,50"]
@@ -217,22 +220,22 @@ fn a_refusal_holds_up_nothing_and_a_managed_interrupt_is_remembered() {
         path if path.ends_with("/current_clocksource") => Some(Ok(())),
         _ => None,
     });
-    let done = apply(&kernel, &broker(Cores::All), &Selection::default()).unwrap();
+    let report = apply(&kernel, &broker(Cores::All), &Selection::default()).unwrap();
     let failed = [
         "failed | nomerges of vda | 0 | 0",
         "failed | clock source | acpi_pm | acpi_pm",
     ];
     has(
-        &lines(&done.outcomes),
+        &lines(&report.outcomes),
         "managed | interrupts of vda | CPUs 0-7 | CPUs 0-7",
     );
-    has(&lines(&done.outcomes), "changed | vm.swappiness | 60 | 1");
-    let advice = |one: &crate::Finding| one.verdict.by_hand().unwrap().contains("managed_irq,1-3 ");
-    assert!(done.by_hand.iter().any(advice));
+    has(&lines(&report.outcomes), "changed | vm.swappiness | 60 | 1");
+    let advises_isolcpus = |finding: &crate::Finding| finding.verdict.by_hand().unwrap().contains("managed_irq,1-3 ");
+    assert!(report.by_hand.iter().any(advises_isolcpus));
     assert_eq!(applied(&kernel), failed);
     tree.put("/proc/cmdline", "ro isolcpus=managed_irq,1-3 quiet");
-    let done = apply(&kernel, &broker(Cores::All), &Selection::default()).unwrap();
-    assert!(!done.by_hand.iter().any(advice));
+    let report = apply(&kernel, &broker(Cores::All), &Selection::default()).unwrap();
+    assert!(!report.by_hand.iter().any(advises_isolcpus));
 }
 
 #[test]
@@ -243,8 +246,8 @@ fn a_selection_bounds_apply_and_undo() {
     let others = Selection::default().without(&swappiness).unwrap();
     apply(&host, &broker(Cores::All), &others).unwrap();
     assert_eq!(applied(&host), ["changed | vm.swappiness | 60 | 1"]);
-    let one = undo(&host, &Selection::only(&swappiness).unwrap()).unwrap();
-    assert_eq!(lines(&one.outcomes), ["changed | vm.swappiness | 1 | 60"]);
+    let report = undo(&host, &Selection::only(&swappiness).unwrap()).unwrap();
+    assert_eq!(lines(&report.outcomes), ["changed | vm.swappiness | 1 | 60"]);
     has(&undone(&host), "changed | kernel.io_uring_disabled | 0 | 2");
 }
 
@@ -252,7 +255,7 @@ fn a_selection_bounds_apply_and_undo() {
 fn nothing_is_changed_without_permission_or_a_place_for_the_former_values() {
     let mounts =
         "20 1 0:9 / / rw - overlay overlay rw\n21 20 0:21 / /sys ro,nosuid - sysfs sysfs rw";
-    for (path, value, kind, says) in [
+    for (path, value, kind, expected_message) in [
         (
             "/proc/self/status",
             "Uid:\t0\t1000\t0\t0",
@@ -289,11 +292,11 @@ fn nothing_is_changed_without_permission_or_a_place_for_the_former_values() {
         tree.put(path, value);
         let before = tree.values();
         let host = host(&tree);
-        let all = Selection::default();
-        let apply = apply(&host, &broker(Cores::All), &all).unwrap_err();
-        for refused in [apply, undo(&host, &all).unwrap_err()] {
+        let selection = Selection::default();
+        let apply = apply(&host, &broker(Cores::All), &selection).unwrap_err();
+        for refused in [apply, undo(&host, &selection).unwrap_err()] {
             assert_eq!(refused.kind, kind);
-            assert!(refused.to_string().contains(says), "{refused}");
+            assert!(refused.to_string().contains(expected_message), "{refused}");
         }
         assert_eq!(tree.values(), before);
         assert_eq!(tree.path("/var").exists(), kind == Kind::Storage);

@@ -1,4 +1,4 @@
-//! The other files of `tuning/`, and the manual, say what the table says.
+//! Tests that the other files of `tuning/`, and the manual, agree with the table.
 
 use std::collections::BTreeSet;
 
@@ -11,37 +11,37 @@ const UNIT: &str = include_str!("../../../tuning/corelog.service");
 const MANUAL: &str = include_str!("../../../docs/tune.md");
 
 fn setting(id: &str) -> &'static Setting {
-    Setting::all().iter().find(|one| one.id == id).unwrap()
+    Setting::all().iter().find(|entry| entry.id == id).unwrap()
 }
 
-/// Name, value and the comment above it, as `tuning/check` reads them.
-fn sysctls(text: &str) -> BTreeSet<(String, String, String)> {
-    let mut found = BTreeSet::new();
+/// Returns the name, value and preceding comment of each sysctl, as `tuning/check` reads them.
+fn sysctls/*>parse_sysctls*/(text: &str) -> BTreeSet<(String, String, String)> {
+    let mut entries = BTreeSet::new();
     for block in text.split("\n\n") {
         let comment: Vec<&str> = block.lines().filter_map(|l| l.strip_prefix("# ")).collect();
         for line in block.lines().filter(|line| !line.starts_with('#')) {
             let (name, value) = line.split_once(" = ").unwrap();
-            found.insert((name.into(), value.into(), comment.join(" ")));
+            entries.insert((name.into(), value.into(), comment.join(" ")));
         }
     }
-    found
+    entries
 }
 
 #[test]
 fn each_setting_is_complete_and_in_the_manual() {
     let mut ids = BTreeSet::new();
-    for one in Setting::all() {
-        assert!(ids.insert(&one.id), "{} stands twice", one.id);
-        assert!((1..=60).contains(&one.why.chars().count()), "{}", one.id);
+    for entry in Setting::all() {
+        assert!(ids.insert(&entry.id), "{} is listed twice", entry.id);
+        assert!((1..=60).contains(&entry.why.chars().count()), "{}", entry.id);
         assert!(
-            one.detail.ends_with('.') && one.risk.ends_with('.'),
+            entry.detail.ends_with('.') && entry.risk.ends_with('.'),
             "{}",
-            one.id
+            entry.id
         );
         assert!(
-            MANUAL.contains(&format!("`{}`", one.id)),
+            MANUAL.contains(&format!("`{}`", entry.id)),
             "docs/tune.md lacks {}",
-            one.id
+            entry.id
         );
     }
 }
@@ -76,11 +76,11 @@ fn the_unit_has_the_limits_of_the_table() {
         cores: crate::Cores::All,
     };
     let limits = crate::Selection::only(&["open_files".into(), "locked_memory".into()]).unwrap();
-    let found = crate::survey(&crate::Host::at(tree.root()).unwrap(), &broker, &limits).findings;
+    let findings = crate::survey(&crate::Host::at(tree.root()).unwrap(), &broker, &limits).findings;
     assert_eq!(
-        found
+        findings
             .iter()
-            .map(|one| one.verdict.word())
+            .map(|finding| finding.verdict.word())
             .collect::<Vec<_>>(),
         ["ok", "ok"]
     );
@@ -121,13 +121,13 @@ fn the_script_has_the_values_of_the_table() {
 fn the_script_answers_as_it_was_released() {
     let run = |arguments: &[&str]| {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tuning/check");
-        let ended = std::process::Command::new(script)
+        let output = std::process::Command::new(script)
             .args(arguments)
             .output()
             .unwrap();
         (
-            ended.status.code(),
-            String::from_utf8(ended.stdout).unwrap(),
+            output.status.code(),
+            String::from_utf8(output.stdout).unwrap(),
         )
     };
     let (code, out) = run(&["--data", env!("CARGO_MANIFEST_DIR")]);

@@ -1,5 +1,5 @@
-//! Made-up `/sys` and `/proc` trees, with the links and spellings of real ones. The tests of the command line include
-//! this file too, so it uses nothing of its crate.
+//! Fake `/sys` and `/proc` trees, with the links and formats of real ones. The tests of the command
+//! line include this file too, so it uses nothing from its crate.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,11 +14,13 @@ const NVME1: &str = "/sys/devices/pci0000:80/0000:80:01.0/0000:82:00.0/nvme/nvme
 const CPU: &str = "/sys/devices/system/cpu";
 const CLOCK: &str = "/sys/devices/system/clocksource/clocksource0";
 
+/// A fake host: a temporary directory with `/sys` and `/proc`.
 pub(crate) struct Tree(TempDir);
 
 impl Tree {
-    /// Two sockets of 16 cores; CPU n + 32 is the other hyperthread of CPU n. `/srv` is XFS on LVM on a mirror of two
-    /// NVMe partitions. The disks and `eth0` are on the second socket. Nothing is tuned.
+    /// Builds a physical server. Two sockets of 16 cores; CPU n + 32 is the other hyperthread of
+    /// CPU n. `/srv` is XFS on LVM on a mirror of two NVMe partitions. The disks and `eth0` are on
+    /// the second socket. Nothing is tuned.
     pub(crate) fn server(parent: &Path) -> Self {
         let tree = Self::linux(parent, 32, "6.8.0-45-generic");
         tree.put("/sys/devices/system/node/node0/cpulist", "0-15,32-47");
@@ -40,9 +42,9 @@ impl Tree {
                 }
             }
         }
-        tree.disks_of_the_server();
+        tree.add_server_disks();
         let card = "/sys/devices/pci0000:80/0000:83:00.0";
-        tree.function(
+        tree.pci_function(
             card,
             "1",
             &[200, 201, 202, 203, 204].map(|irq| (irq, "0-63")),
@@ -52,7 +54,7 @@ impl Tree {
             &format!("{card}/net/eth0/queues/rx-0/rps_cpus"),
             "ffffffff,ffffffff",
         );
-        tree.function(
+        tree.pci_function(
             "/sys/devices/pci0000:00/0000:01:00.0",
             "0",
             &[(210, "0-63")],
@@ -68,11 +70,12 @@ impl Tree {
         tree
     }
 
-    fn disks_of_the_server(&self) {
-        self.function("/sys/devices/pci0000:80/0000:80:01.0", "1", &[(30, "0-63")]);
+    /// Adds the server's NVMe disks, RAID, LVM volume, system disk and mounts.
+    fn add_server_disks(&self) {
+        self.pci_function("/sys/devices/pci0000:80/0000:80:01.0", "1", &[(30, "0-63")]);
         for (disk, first) in [(NVME0, 100), (NVME1, 110)] {
             let queues = [(first, "0-63"), (first + 1, "18,50"), (first + 2, "19,51")];
-            self.function(disk.split("/nvme/").next().unwrap(), "1", &queues);
+            self.pci_function(disk.split("/nvme/").next().unwrap(), "1", &queues);
             self.mark_managed(first + 1);
             self.mark_managed(first + 2);
             self.disk(disk, "none [mq-deadline] kyber", "0");
@@ -88,7 +91,7 @@ impl Tree {
         self.link(&format!("{dm}/slaves/md0"), md);
         self.link("/sys/dev/block/253:0", dm);
         let system = "/sys/devices/pci0000:00/0000:00:17.0";
-        self.function(system, "0", &[(40, "0-63")]);
+        self.pci_function(system, "0", &[(40, "0-63")]);
         self.disk(
             &format!("{system}/ata1/block/sda"),
             "[mq-deadline] none",
@@ -105,13 +108,14 @@ impl Tree {
         );
     }
 
-    /// Four cores with two hyperthreads each, whose frequency and idle states the guest doesn't see. One virtio disk
-    /// with one queue and a virtio card. Its kernel is older, and forbids io_uring.
+    /// Builds a virtual machine. Four cores with two hyperthreads each, whose frequency and idle
+    /// states the guest doesn't see. One virtio disk with one queue and a virtio card. Its kernel
+    /// is older, and forbids io_uring.
     pub(crate) fn cloud(parent: &Path) -> Self {
         let tree = Self::linux(parent, 4, "5.14.0-503.el9.x86_64");
         let disk = "/sys/devices/pci0000:00/0000:00:04.0";
         let card = "/sys/devices/pci0000:00/0000:00:03.0";
-        tree.function(disk, "-1", &[(24, "0-7"), (25, "0-7")]);
+        tree.pci_function(disk, "-1", &[(24, "0-7"), (25, "0-7")]);
         let vda = format!("{disk}/virtio1/block/vda");
         tree.disk(&vda, "[mq-deadline] kyber none", "1");
         tree.put(&format!("{vda}/queue/fua"), "0");
@@ -122,7 +126,7 @@ impl Tree {
             "/proc/self/mountinfo",
             "20 1 252:1 / / rw - ext4 /dev/vda1 rw,discard,nobarrier",
         );
-        tree.function(card, "-1", &[(26, "0-7"), (27, "0-7")]);
+        tree.pci_function(card, "-1", &[(26, "0-7"), (27, "0-7")]);
         tree.card(&format!("{card}/virtio0"), "ens3", "up");
         tree.put(&format!("{CLOCK}/current_clocksource"), "acpi_pm");
         tree.put(
@@ -133,7 +137,7 @@ impl Tree {
         tree
     }
 
-    /// What both have. `cores` counts physical ones.
+    /// Builds the files that all fake hosts share. `cores` is the number of physical cores.
     fn linux(parent: &Path, cores: usize, release: &str) -> Self {
         let tree = Self(tempfile::tempdir_in(parent).unwrap());
         tree.put(&format!("{CPU}/online"), &format!("0-{}", 2 * cores - 1));
@@ -198,11 +202,13 @@ impl Tree {
         self.root().join(path.trim_start_matches('/'))
     }
 
+    /// Writes a file, and creates its directories.
     pub(crate) fn put(&self, path: &str, value: &str) {
         fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
         fs::write(self.path(path), format!("{value}\n")).unwrap();
     }
 
+    /// Reads a file, without trailing whitespace.
     pub(crate) fn get(&self, path: &str) -> String {
         let text = fs::read_to_string(self.path(path)).unwrap();
         text.trim_end().to_owned()
@@ -213,22 +219,23 @@ impl Tree {
         self.put(path, &format!("{}\n{line}", self.get(path)));
     }
 
-    /// A relative link, as sysfs has them.
+    /// Creates a relative symbolic link, as sysfs does.
     pub(crate) fn link(&self, path: &str, target: &str) {
         fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
         let up = "../".repeat(path.matches('/').count() - 1);
         symlink(up + target.trim_start_matches('/'), self.path(path)).unwrap();
     }
 
-    /// The value of each file of `/sys` and `/proc`. Of a list of choices, it is the chosen one.
+    /// Returns the value of each file in `/sys` and `/proc`. For a list of choices, that is the
+    /// selected one.
     pub(crate) fn values(&self) -> BTreeMap<PathBuf, String> {
         let mut values = BTreeMap::new();
-        let mut folders = vec![self.path("/sys"), self.path("/proc")];
-        while let Some(folder) = folders.pop() {
-            for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        let mut dirs = vec![self.path("/sys"), self.path("/proc")];
+        while let Some(dir) = dirs.pop() {
+            for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
                 let kind = entry.file_type().unwrap();
                 if kind.is_dir() {
-                    folders.push(entry.path());
+                    dirs.push(entry.path());
                 } else if kind.is_file() {
                     let text = fs::read_to_string(entry.path()).unwrap().replace('\t', " ");
                     let chosen = text.split(['[', ']']).nth(1).unwrap_or(&text);
@@ -239,7 +246,8 @@ impl Tree {
         values
     }
 
-    pub(crate) fn disk(&self, folder: &str, schedulers: &str, rotational: &str) {
+    /// Adds a block device with a volatile write cache.
+    pub(crate) fn disk(&self, dir: &str, schedulers: &str, rotational: &str) {
         for (file, value) in [
             ("scheduler", schedulers),
             ("rotational", rotational),
@@ -248,33 +256,35 @@ impl Tree {
             ("fua", "1"),
             ("discard_max_bytes", "2199023255040"),
         ] {
-            self.put(&format!("{folder}/queue/{file}"), value);
+            self.put(&format!("{dir}/queue/{file}"), value);
         }
-        let name = folder.rsplit('/').next().unwrap();
-        self.link(&format!("/sys/block/{name}"), folder);
-        self.link(&format!("/sys/class/block/{name}"), folder);
+        let name = dir.rsplit('/').next().unwrap();
+        self.link(&format!("/sys/block/{name}"), dir);
+        self.link(&format!("/sys/class/block/{name}"), dir);
     }
 
-    /// A PCI function, with its interrupts and their CPUs.
-    fn function(&self, folder: &str, node: &str, interrupts: &[(usize, &str)]) {
-        self.put(&format!("{folder}/numa_node"), node);
-        self.put(&format!("{folder}/irq"), "0");
+    /// Adds a PCI function, with its interrupts and their CPUs.
+    fn pci_function(&self, dir: &str, node: &str, interrupts: &[(usize, &str)]) {
+        self.put(&format!("{dir}/numa_node"), node);
+        self.put(&format!("{dir}/irq"), "0");
         for (number, cpus) in interrupts {
-            self.put(&format!("{folder}/msi_irqs/{number}"), "msix");
+            self.put(&format!("{dir}/msi_irqs/{number}"), "msix");
             self.put(&format!("/proc/irq/{number}/smp_affinity_list"), cpus);
         }
     }
 
+    /// Makes an interrupt's affinity file read-only, as newer kernels do for a managed interrupt.
     fn mark_managed(&self, interrupt: usize) {
         let path = self.path(&format!("/proc/irq/{interrupt}/smp_affinity_list"));
         fs::set_permissions(path, fs::Permissions::from_mode(0o444)).unwrap();
     }
 
+    /// Adds a network card with one receive queue.
     fn card(&self, device: &str, name: &str, state: &str) {
-        let folder = format!("{device}/net/{name}");
-        self.put(&format!("{folder}/operstate"), state);
-        self.put(&format!("{folder}/queues/rx-0/rps_cpus"), "00");
-        self.link(&format!("{folder}/device"), device);
-        self.link(&format!("/sys/class/net/{name}"), &folder);
+        let dir = format!("{device}/net/{name}");
+        self.put(&format!("{dir}/operstate"), state);
+        self.put(&format!("{dir}/queues/rx-0/rps_cpus"), "00");
+        self.link(&format!("{dir}/device"), device);
+        self.link(&format!("/sys/class/net/{name}"), &dir);
     }
 }

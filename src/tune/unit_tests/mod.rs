@@ -1,4 +1,4 @@
-//! Tests on made-up hosts. None of them writes outside its own temporary folder.
+//! Tests on fake hosts. None of them writes outside its own temporary directory.
 
 mod changes_test;
 mod drift_test;

@@ -1,11 +1,11 @@
-//! What is found and proposed.
+//! Tests of the probes' findings and proposals.
 
 use std::env::temp_dir;
 
 use super::made_up::{NVME0, Tree};
 use crate::{Broker, Cores, Finding, Host, Selection, Survey, dropped_flushes, survey};
 
-fn look(tree: &Tree, data: &str, cores: Cores) -> Survey {
+fn look/*>inspect*/(tree: &Tree, data: &str, cores: Cores) -> Survey {
     let broker = Broker {
         data: data.into(),
         cores,
@@ -17,19 +17,19 @@ fn look(tree: &Tree, data: &str, cores: Cores) -> Survey {
     )
 }
 
-fn line(one: &Finding) -> String {
+fn line/*>format_finding*/(finding: &Finding) -> String {
     let cell = |value: &Option<String>| value.clone().unwrap_or("-".into());
-    let status = one.verdict.word();
-    let now = cell(&one.now);
-    let proposed = cell(&one.proposed);
-    format!("{status} | {} | {now} | {proposed}", one.name)
+    let status = finding.verdict.word();
+    let current = cell(&finding.now);
+    let proposed = cell(&finding.proposed);
+    format!("{status} | {} | {current} | {proposed}", finding.name)
 }
 
 fn deviations(tree: &Tree) -> Vec<String> {
     let findings = look(tree, "/srv/corelog", Cores::All).findings;
     findings
         .iter()
-        .filter(|one| one.verdict.deviates())
+        .filter(|finding| finding.verdict.deviates())
         .map(line)
         .collect()
 }
@@ -37,8 +37,8 @@ fn deviations(tree: &Tree) -> Vec<String> {
 #[track_caller]
 fn check_with(tree: &Tree, data: &str, cores: Cores, expected: &[&str]) {
     let lines: Vec<String> = look(tree, data, cores).findings.iter().map(line).collect();
-    for one in expected {
-        assert!(lines.iter().any(|line| line == one), "{one} in {lines:#?}");
+    for expected_line in expected {
+        assert!(lines.iter().any(|line| line == expected_line), "{expected_line} in {lines:#?}");
     }
 }
 
@@ -121,20 +121,20 @@ fn a_cloud_machine() {
 fn a_host_that_shows_nothing_deviates_in_nothing() {
     let dir = tempfile::tempdir().unwrap();
     assert!(Host::at(dir.path()).is_err());
-    for folder in ["sys", "proc"] {
-        std::fs::create_dir(dir.path().join(folder)).unwrap();
+    for name in ["sys", "proc"] {
+        std::fs::create_dir(dir.path().join(name)).unwrap();
     }
     let broker = Broker {
         data: "/srv".into(),
         cores: Cores::Count(4),
     };
-    let found = survey(
+    let report = survey(
         &Host::at(dir.path()).unwrap(),
         &broker,
         &Selection::default(),
     );
-    assert_eq!(found.findings.len(), crate::Setting::all().len());
-    assert!(found.findings.iter().all(|one| !one.verdict.deviates()));
+    assert_eq!(report.findings.len(), crate::Setting::all().len());
+    assert!(report.findings.iter().all(|finding| !finding.verdict.deviates()));
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn disks_are_found_as_the_kernel_finds_them() {
             "0",
         );
     }
-    // It hides both earlier mounts below /srv.
+    // This mount hides both earlier mounts under /srv.
     mount("41 30 259:9 / /srv rw - xfs /dev/nvme2n1 rw");
     assert_eq!(disks("/srv/my data/a"), "nvme2c2n1 nvme2c3n1");
     mount("42 20 0:60 / /mnt rw - tmpfs tmpfs rw");
@@ -234,7 +234,7 @@ fn disks_are_found_as_the_kernel_finds_them() {
 }
 
 #[test]
-fn a_volatile_cache_that_is_called_write_through_is_told() {
+fn a_volatile_cache_that_is_called_write_through_is_told/*>a_volatile_cache_that_is_marked_write_through_is_reported*/() {
     let server = Tree::server(&temp_dir());
     let cloud = Tree::cloud(&temp_dir());
     server.put(&format!("{NVME0}/queue/write_cache"), "write through");
@@ -260,7 +260,7 @@ fn a_volatile_cache_that_is_called_write_through_is_told() {
 }
 
 #[test]
-fn a_layer_that_drops_flushes_above_a_volatile_cache_is_told_also_at_a_start() {
+fn a_layer_that_drops_flushes_above_a_volatile_cache_is_told_also_at_a_start/*>a_layer_that_drops_flushes_above_a_volatile_cache_is_also_reported_at_startup*/() {
     let server = Tree::server(&temp_dir());
     let warnings = || dropped_flushes(&Host::at(server.root()).unwrap(), "/srv/corelog".as_ref());
     let set = |name: &str, cache: &str| {
@@ -281,11 +281,11 @@ fn a_layer_that_drops_flushes_above_a_volatile_cache_is_told_also_at_a_start() {
             "ok | write cache of nvme0n1 | write through | -",
         ],
     );
-    let told = warnings();
-    assert_eq!(told.len(), 2);
+    let messages = warnings();
+    assert_eq!(messages.len(), 2);
     assert!(
-        told[0].contains("dm-0") && told[0].contains("reboot"),
-        "{told:?}"
+        messages[0].contains("dm-0") && messages[0].contains("reboot"),
+        "{messages:?}"
     );
 }
 
