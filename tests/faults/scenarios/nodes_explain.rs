@@ -76,8 +76,8 @@ impl Situation {
         match self {
             Self::NodeDown => ["is down", "node 2"],
             Self::QuorumLost => ["quorum is lost", "nodes 2 and 3"],
-            Self::SlowFollower => ["node 3: the disk is slow", "the quorum hides it"],
-            Self::DiskFilling => ["node 2: the disk is full in", "topic audit grows fastest"],
+            Self::SlowFollower => ["node 3: the disk is slow", "other replicas hide the delay from producers"],
+            Self::DiskFilling => ["node 2: the disk will be full in", "topic audit grows fastest"],
             Self::HotPartition => ["partition 4 of topic clicks", "core 0 is at"],
             Self::TinyBatches => ["linger.ms=5", "client fluentbit"],
             Self::LaggingGroup => ["lags by", "group search-index"],
