@@ -5,7 +5,7 @@
 //! | `authority.key` | 0600 | the authority's key and certificate; see `key_ring.rs` |
 //! | `authority.pem` | 0644 | the certificates alone: the trust store of clients |
 //! | `node.pem` | 0600 | this node's key, its certificate, and the authority's |
-//! | `admin.password`, `client.properties` | 0600 | the first administrator; only where `init` ran |
+//! | `admin.password`, `client.properties` | 0600 | the first administrator, where `init` ran |
 //! | `node.address` | 0644 | where this node listened last, for the commands |
 //! | `tokens.json` | 0600 | the uses and revocations of join tokens that this node has recorded |
 //! | `join.secret` | 0600 | only during a join: makes all attempts count as one use of the token |
