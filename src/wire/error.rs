@@ -1,8 +1,8 @@
-//! The one error of this crate.
+//! The error type of this crate.
 
 use std::fmt;
 
-/// Why bytes could not be read, or a message not be written.
+/// The reason why a message could not be decoded or encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ErrorKind {
     /// The bytes end before the value does.
@@ -13,27 +13,27 @@ pub enum ErrorKind {
     Length,
     /// An array claims more elements than bytes remain.
     Count,
-    /// Null where the version has no null.
+    /// A field is null, but is not nullable in this version.
     Null,
     /// A string is not UTF-8.
     Utf8,
     /// A known tagged field does not fill its length exactly.
     Tag,
-    /// The message is not defined at the version asked for.
+    /// The message is not defined in this version.
     Version,
-    /// The bytes are not those that were sent.
+    /// The CRC of a native frame doesn't match its header and archive.
     Checksum,
-    /// An archive of the native protocol is not what its header says.
+    /// The archive of a native frame is not a valid message of the type that its header names.
     Archive,
 }
 
-/// A refusal, with where it happened.
+/// A failure to decode or encode, with the message and the byte at which it occurred.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Error {
     pub kind: ErrorKind,
-    /// The message being read or written; empty outside of one.
+    /// The name of the message type. Empty if the error occurred outside a message.
     pub message: &'static str,
-    /// Bytes from the start of what was decoded; when encoding, bytes written so far.
+    /// The number of bytes that were decoded or encoded before the error.
     pub position: usize,
 }
 
@@ -46,6 +46,7 @@ impl Error {
         }
     }
 
+    /// Creates an error about a native frame, which has no position.
     pub(crate) fn native(kind: ErrorKind) -> Error {
         Error {
             kind,
@@ -54,6 +55,7 @@ impl Error {
         }
     }
 
+    /// Returns the error with the name of the message in which it occurred.
     pub(crate) fn within(self, message: &'static str) -> Error {
         Error { message, ..self }
     }
@@ -61,7 +63,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self.kind {
+        let description = match self.kind {
             ErrorKind::Truncated => "the bytes end too early",
             ErrorKind::Varint => "a variable-length integer is too long",
             ErrorKind::Length => "a length is out of range",
@@ -71,14 +73,14 @@ impl fmt::Display for Error {
             ErrorKind::Tag => "a tagged field does not fill its length",
             ErrorKind::Version => "this version is not supported",
             ErrorKind::Checksum => "the checksum does not match",
-            ErrorKind::Archive => "the archive is not of this message",
+            ErrorKind::Archive => "the archive is not a valid message of this type",
         };
         let message = if self.message.is_empty() {
             "message"
         } else {
             self.message
         };
-        write!(f, "{message}: {what} (byte {})", self.position)
+        write!(f, "{message}: {description} (byte {})", self.position)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Decoding a Produce request with one partition, to its records: at most 40 ns.
+//! Measures the decoding of a Produce request with one partition, down to its records. The target
+//! is 40 ns.
 
 use std::hint::black_box;
 
@@ -7,7 +8,8 @@ use corelog_base::TopicId;
 use corelog_fuzz::time;
 use corelog_wire::kafka::{Encoder, PartitionProduceData, ProduceRequest, TopicProduceData};
 
-fn body(version: i16) -> Vec<u8> {
+/// Returns the body of a Produce request with 1 KiB of records for one partition.
+fn body/*>encoded_request*/(version: i16) -> Vec<u8> {
     let request = ProduceRequest {
         acks: -1,
         timeout_ms: 30_000,
@@ -25,7 +27,7 @@ fn body(version: i16) -> Vec<u8> {
     };
     let mut encoder = Encoder::body();
     request.encode(version, &mut encoder);
-    encoder.finish().expect("it can be said").concat()
+    encoder.finish().expect("the message can be encoded").concat()
 }
 
 fn main() {

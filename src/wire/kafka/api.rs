@@ -1,11 +1,11 @@
-//! The APIs: numbers and versions.
+//! The table of Kafka APIs, with their keys and versions.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// Gives every API with its number, versions, first flexible version and messages to a macro.
-/// The one list: what is not in it is not known here. What a broker serves, and says that it
-/// serves, is its own choice among these.
+/// Invokes a macro with the table of all APIs: key, versions, first flexible version and message
+/// types. This crate supports only the APIs listed here. A broker chooses which of them it serves
+/// and advertises.
 macro_rules! with_apis {
     ($callback:ident) => {
         $callback! {
@@ -84,38 +84,42 @@ macro_rules! with_apis {
 #[cfg(test)]
 pub(crate) use with_apis;
 
-/// The first flexible version of an API that has none.
+/// The value of "first flexible version" for an API that has no flexible version.
 pub(crate) const NEVER: i16 = i16::MAX;
 
+/// Defines [`ApiKey`] from the table of APIs.
 macro_rules! define {
     ($($name:ident = $number:literal, $min:literal..=$max:literal, flexible $flexible:expr,
         $request:ident $(<$rl:lifetime>)?, $response:ident $(<$sl:lifetime>)?;)*) => {
         /// An API whose messages are known here, in Kafka's numbering. Those from 20,000 on are corelog's own.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[repr(i16)]
+        /// A Kafka API that this crate can encode and decode. Keys from 20,000 on are corelog's
+        /// extensions.
         pub enum ApiKey {
             $($name = $number,)*
         }
 
         impl ApiKey {
-            /// Every API, ascending.
+            /// All APIs, sorted by key.
             pub const ALL: &'static [ApiKey] = &[$(ApiKey::$name,)*];
 
-            /// The API of a number, if it is known here.
-            pub fn of(number: i16) -> Option<ApiKey> {
+            /// Returns the API with this key, or `None` if it is not supported.
+            pub fn from_number(number: i16) -> Option<ApiKey> {
                 match number {
                     $($number => Some(ApiKey::$name),)*
                     _ => None,
                 }
             }
 
-            /// Versions whose messages are known here.
+            /// Returns the versions that this crate can encode and decode.
             pub fn versions(self) -> RangeInclusive<i16> {
                 match self {
                     $(ApiKey::$name => $min..=$max,)*
                 }
             }
 
+            /// Returns the first flexible version, or [`NEVER`].
             const fn flexible_from(self) -> i16 {
                 match self {
                     $(ApiKey::$name => $flexible,)*
@@ -128,17 +132,20 @@ macro_rules! define {
 with_apis!(define);
 
 impl ApiKey {
+    /// Returns the API key as it appears in a request header.
     pub fn number(self) -> i16 {
         self as i16
     }
 
-    /// Compact lengths and tagged fields (KIP-482); the request's header has tags too.
+    /// Returns whether this version uses compact lengths and tagged fields (KIP-482). The request
+    /// header then has tagged fields too.
     #[inline]
     pub fn is_flexible(self, version: i16) -> bool {
         version >= self.flexible_from()
     }
 
-    /// The response's header has tags where the body is flexible, but for ApiVersions (KIP-511).
+    /// Returns whether the response header has tagged fields. It does in flexible versions, except
+    /// for ApiVersions (KIP-511).
     pub fn has_response_tags(self, version: i16) -> bool {
         self != ApiKey::ApiVersions && self.is_flexible(version)
     }

@@ -1,29 +1,31 @@
-//! Arrays: read lazily from bytes that were checked once, written from slices or vectors.
+//! Array fields: decoded lazily from validated bytes, and encoded from slices or vectors.
 
 use std::fmt;
 
 use super::{Decoder, Encoder, Nullable, Value, Version};
 use crate::{Error, ErrorKind};
 
-/// An array of a message.
+/// An array field of a Kafka message.
 ///
-/// Decoded, it is a view: its elements were checked when the message was decoded, and are read
-/// again as they are walked, so nothing is allocated. To be encoded, it is made from a slice, a
-/// vector or an iterator (`collect`).
+/// A decoded array is a view of the message's bytes. Its elements were validated during decoding,
+/// and are decoded again on each iteration, so nothing is allocated. An array to encode is built
+/// from a slice, a vector or an iterator (`collect`).
 #[derive(Clone)]
 pub struct Array<'a, T>(Repr<'a, T>);
 
+/// The storage of an [`Array`]: encoded bytes, or borrowed or owned elements.
 #[derive(Clone)]
-enum Repr<'a, T> {
-    View(View<'a>),
+enum Repr/*>ArrayRepr*/<'a, T> {
+    View/*>Encoded*/(View<'a>),
     Slice(&'a [T]),
     Owned(Vec<T>),
 }
 
-/// `count` elements, all of which were read once from `decoder` without error.
+/// Array elements that are still encoded. All of them were decoded once without an error.
 #[derive(Clone, Copy)]
-struct View<'a> {
+struct View/*>EncodedElements*/<'a> {
     count: usize,
+    /// A decoder that is positioned at the first element.
     decoder: Decoder<'a>,
     version: Version,
 }
@@ -45,7 +47,7 @@ impl<T> Array<'_, T> {
 }
 
 impl<'a, T: Value<'a> + Clone> Array<'a, T> {
-    /// Walks the elements, by value.
+    /// Returns an iterator that decodes or clones each element.
     #[inline]
     pub fn iter(&self) -> Iter<'_, 'a, T> {
         Iter(match &self.0 {
@@ -55,7 +57,7 @@ impl<'a, T: Value<'a> + Clone> Array<'a, T> {
         })
     }
 
-    /// The first element.
+    /// Returns the first element, by value.
     pub fn first(&self) -> Option<T> {
         self.iter().next()
     }
@@ -113,13 +115,14 @@ impl<'s, 'a, T: Value<'a> + Clone> IntoIterator for &'s Array<'a, T> {
     }
 }
 
-/// The elements of an [`Array`], by value.
+/// An iterator over the elements of an [`Array`], by value.
 #[derive(Clone)]
-pub struct Iter<'s, 'a, T>(IterRepr<'s, 'a, T>);
+pub struct Iter/*>ArrayIter*/<'s, 'a, T>(IterRepr<'s, 'a, T>);
 
+/// The remaining elements of an [`Iter`]: encoded, or in a slice.
 #[derive(Clone)]
 enum IterRepr<'s, 'a, T> {
-    View(View<'a>),
+    View/*>Encoded*/(View<'a>),
     Slice(std::slice::Iter<'s, T>),
 }
 
@@ -162,9 +165,9 @@ impl<'a, T: Value<'a> + Clone> Value<'a> for Array<'a, T> {
     fn write(&self, encoder: &mut Encoder, version: Version) {
         encoder.put_length(Some(self.len()), version.flexible);
         match &self.0 {
-            Repr::View(_) => self.iter().for_each(|e| e.write(encoder, version)),
-            Repr::Slice(slice) => slice.iter().for_each(|e| e.write(encoder, version)),
-            Repr::Owned(vec) => vec.iter().for_each(|e| e.write(encoder, version)),
+            Repr::View(_) => self.iter().for_each(|element| element.write(encoder, version)),
+            Repr::Slice(slice) => slice.iter().for_each(|element| element.write(encoder, version)),
+            Repr::Owned(vec) => vec.iter().for_each(|element| element.write(encoder, version)),
         }
     }
 }
@@ -181,9 +184,10 @@ impl<'a, T: Value<'a> + Clone> Nullable<'a> for Array<'a, T> {
             version,
         };
         if T::WIDTH > 0 {
-            // The count is at most the bytes that remain, so this can't overflow by much.
+            // Fixed-width elements are valid whatever their bytes, so only the length is checked.
             decoder.take(count.saturating_mul(T::WIDTH))?;
         } else {
+            // Decode each element once, to validate it and to find the end of the array.
             for _ in 0..count {
                 T::read(decoder, version)?;
             }

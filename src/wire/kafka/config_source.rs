@@ -1,6 +1,6 @@
-//! Where a configuration's value comes from, by Kafka's numbers, which both protocols use.
+//! The source of a setting's value. Both protocols use Kafka's numbers for it.
 
-/// Where a configuration's value comes from.
+/// The level at which a setting's value was defined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigSource {
     /// Set for the topic.
@@ -9,14 +9,16 @@ pub enum ConfigSource {
     Broker,
     /// Set for all brokers of the cluster.
     AllBrokers,
-    /// The broker's file or command line.
+    /// Set in the broker's configuration file or on its command line.
     BrokerFile,
+    /// The built-in default.
     Default,
-    /// By its number: 8 is set for the group of consumers.
+    /// Any other source, by Kafka's number. For example, 8 is a setting of a consumer group.
     Other(i8),
 }
 
 impl ConfigSource {
+    /// Converts the `config_source` field of a response.
     pub fn from_number(number: i8) -> Self {
         match number {
             1 => Self::Topic,
@@ -28,7 +30,7 @@ impl ConfigSource {
         }
     }
 
-    /// The name in Kafka's own tools.
+    /// Returns the name that Kafka's tools print.
     pub fn name(self) -> &'static str {
         match self {
             Self::Topic => "DYNAMIC_TOPIC_CONFIG",
@@ -54,7 +56,7 @@ mod tests {
         assert_eq!(name(5), "DEFAULT_CONFIG");
         assert_eq!(name(8), "DYNAMIC_GROUP_CONFIG");
         assert_eq!(name(99), "UNKNOWN");
-        // Programs match on it.
+        // Applications match on this value, so it must not get a variant of its own.
         assert_eq!(ConfigSource::from_number(8), ConfigSource::Other(8));
     }
 }

@@ -2,17 +2,21 @@
 
 use crate::{Error, ErrorKind};
 
+/// The result of decoding a value.
 type Result<T> = std::result::Result<T, Error>;
 
-/// The longest string, as in Kafka: compact strings could say more, but nobody may.
+/// The maximum length of a string, as in Kafka. It also applies to compact strings, whose encoding
+/// could express more.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Reads a tagged field, or answers false; see [`Decoder::tags`].
-pub type Known<'f, 'a> = &'f mut dyn FnMut(u32, &mut Decoder<'a>) -> Result<bool>;
+/// A callback that decodes the tagged field with a given tag, or returns false if the tag is
+/// unknown. See [`Decoder::tags`].
+pub type Known/*>TagReader*/<'f, 'a> = &'f mut dyn FnMut(u32, &mut Decoder<'a>) -> Result<bool>;
 
 /// A cursor over borrowed bytes. Every read is bounded by what remains; nothing is allocated.
 #[derive(Clone, Copy, Debug)]
 pub struct Decoder<'a> {
+    /// The bytes that are not read yet.
     rest: &'a [u8],
     /// The position just past `rest`, counted from the start of the body.
     end: usize,
@@ -27,24 +31,25 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Bytes read so far, counted from the start of the body.
+    /// Returns the number of bytes read so far, counted from the start of the body.
     #[inline]
     pub fn position(&self) -> usize {
         self.end - self.rest.len()
     }
 
-    /// What has not been read yet.
+    /// Returns the bytes that are not read yet.
     #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
+    /// Creates an error at the current position.
     #[cold]
     pub(crate) fn error(&self, kind: ErrorKind) -> Error {
         Error::new(kind, self.position())
     }
 
-    /// The next `N` bytes.
+    /// Reads the next `N` bytes as a fixed-size array.
     ///
     /// # Errors
     /// `Truncated`.
@@ -57,7 +62,7 @@ impl<'a> Decoder<'a> {
         Ok(*head)
     }
 
-    /// The next `bytes` bytes.
+    /// Reads the next `bytes` bytes, without copying them.
     ///
     /// # Errors
     /// `Truncated`.
@@ -90,7 +95,7 @@ impl<'a> Decoder<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// An unsigned variable-length integer: seven bits a byte, lowest first, at most five bytes.
+    /// Reads an unsigned varint: seven bits per byte, lowest first, in at most five bytes.
     ///
     /// # Errors
     /// `Truncated`, or `Varint` if it exceeds 32 bits.
@@ -103,10 +108,12 @@ impl<'a> Decoder<'a> {
         self.varint_rest(u32::from(first & 0x7f))
     }
 
-    fn varint_rest(&mut self, first: u32) -> Result<u32> {
-        let mut value = first;
+    /// Reads the remaining bytes of a varint whose first byte had the continuation bit.
+    fn varint_rest/*>varint_continuation*/(&mut self, low_bits: u32) -> Result<u32> {
+        let mut value = low_bits;
         for shift in [7, 14, 21, 28] {
             let byte = self.array::<1>()?[0];
+            // The fifth byte may only hold the top four bits of a `u32`.
             if shift == 28 && byte > 0x0f {
                 break;
             }
@@ -118,7 +125,8 @@ impl<'a> Decoder<'a> {
         Err(self.error(ErrorKind::Varint))
     }
 
-    /// A length or count: compact (length + 1 as a varint) or i32; null is `None`.
+    /// Reads a length or a count, which is `None` for null. It is a varint of the length plus 1 if
+    /// `compact`, and otherwise an `i32`.
     #[inline]
     fn length(&mut self, compact: bool) -> Result<Option<usize>> {
         if compact {
@@ -134,7 +142,8 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The count of an array, at most the bytes that remain: every element takes at least one.
+    /// Reads an array's element count, which is `None` for null. The count may not exceed the
+    /// remaining bytes, because each element takes at least one.
     ///
     /// # Errors
     /// `Truncated`, `Varint`, `Length`, or `Count`.
@@ -147,7 +156,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Bytes behind a length.
+    /// Reads a length-prefixed byte string, which is `None` for null.
     ///
     /// # Errors
     /// `Truncated`, `Varint` or `Length`.
@@ -159,7 +168,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// A string; not compact, its length is an i16.
+    /// Reads a UTF-8 string, which is `None` for null. Unless `compact`, its length is an `i16`.
     ///
     /// # Errors
     /// `Truncated`, `Varint`, `Length` (negative, or above 32767) or `Utf8`.
@@ -189,21 +198,23 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The tagged fields at the end of a structure. `known` reads those that it knows from a
-    /// decoder that ends with the field, and answers false for the others, which are skipped.
+    /// Reads the tagged fields at the end of a structure. `read_tag` gets each tag with a decoder
+    /// that is limited to its field. If it returns false, the field is skipped.
     ///
     /// # Errors
-    /// `Truncated`, `Varint`, what `known` refuses, or `Tag` if it left bytes of a known field.
+    /// `Truncated`, `Varint`, an error of `read_tag`, or `Tag` if it left bytes of a known field
+    /// unread.
     #[inline]
-    pub fn tags(&mut self, known: Known<'_, 'a>) -> Result<()> {
+    pub fn tags(&mut self, read_tag: Known<'_, 'a>) -> Result<()> {
         match self.varint()? {
             0 => Ok(()),
-            count => self.tagged(count, known),
+            count => self.tagged(count, read_tag),
         }
     }
 
-    /// Apart, and not generic: every structure has tags, and hardly any message has one.
-    fn tagged(&mut self, count: u32, known: Known<'_, 'a>) -> Result<()> {
+    /// Reads `count` tagged fields. It is a separate, non-generic function, because every flexible
+    /// structure has a tag section and hardly any has a field in it.
+    fn tagged/*>read_tagged_fields*/(&mut self, count: u32, read_tag: Known<'_, 'a>) -> Result<()> {
         for _ in 0..count {
             let tag = self.varint()?;
             let bytes = self.varint()? as usize;
@@ -211,7 +222,7 @@ impl<'a> Decoder<'a> {
                 rest: self.take(bytes)?,
                 end: self.position(),
             };
-            if known(tag, &mut field)? && !field.rest.is_empty() {
+            if read_tag(tag, &mut field)? && !field.rest.is_empty() {
                 return Err(field.error(ErrorKind::Tag));
             }
         }

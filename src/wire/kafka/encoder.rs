@@ -1,4 +1,4 @@
-//! Writes messages as gathered parts.
+//! Encodes messages into lists of buffers for vectored writes.
 
 use bytes::{Bytes, BytesMut};
 
@@ -6,31 +6,39 @@ use super::substitutes::substitute;
 use super::{ApiKey, ErrorCode, RequestHeader, ResponseHeader};
 use crate::{Error, ErrorKind};
 
-/// Room for a small response without growing.
-const BUFFER_BYTES: usize = 256;
+/// The initial capacity of an encoder, which holds a small response without growing.
+const BUFFER_BYTES/*>INITIAL_BUFFER_BYTES*/: usize = 256;
 
-/// Collects a message: small fields in one buffer, record bytes as they are.
+/// The size of the `i32` length at the start of a frame.
+const LENGTH_PREFIX_BYTES: usize = 4;
+
+/// Encodes a Kafka message. Small fields are copied into one buffer, and record bytes are kept by
+/// reference.
 ///
-/// The first refusal is remembered, and given by [`finish`](Encoder::finish): so writing a message
-/// has no error at every step.
+/// The first error is stored and returned by [`finish`](Encoder::finish), so the individual writes
+/// return no result.
 #[derive(Debug)]
 pub struct Encoder {
     buffer: BytesMut,
-    /// Bytes that belong into the message before the byte of `buffer` at this index, ascending.
+    /// Record bytes that are kept by reference, in order, each with the index in `buffer` before
+    /// which it belongs.
     gathered: Vec<(usize, Bytes)>,
+    /// The total length of `gathered`.
     gathered_bytes: usize,
-    /// The buffer starts with the frame's length, filled in at the end.
-    framed: bool,
-    /// The API and version of the request that a broker answers.
-    answers: Option<(ApiKey, i16)>,
-    first_code: ErrorCode,
-    /// Where `buffer` has the field `throttle_time_ms`.
-    throttle_at: Option<usize>,
+    /// Whether the buffer starts with the frame's length, which is filled in at the end.
+    framed/*>has_length_prefix*/: bool,
+    /// The API and version for which error codes are substituted, if this is a broker's response.
+    answers/*>substitute_for*/: Option<(ApiKey, i16)>,
+    /// The first error code other than `NONE` that was written to a broker's response.
+    first_code/*>first_error_code*/: ErrorCode,
+    /// The index of the field `throttle_time_ms` in `buffer`, once it is written.
+    throttle_at/*>throttle_position*/: Option<usize>,
+    /// The first encoding error.
     error: Option<Error>,
 }
 
 impl Encoder {
-    /// An encoder for a body alone, without length or header.
+    /// Creates an encoder for a body alone, without length or header.
     pub fn body() -> Encoder {
         Encoder {
             buffer: BytesMut::with_capacity(BUFFER_BYTES),
@@ -44,29 +52,30 @@ impl Encoder {
         }
     }
 
+    /// Creates an encoder with space reserved for the frame's length.
     fn framed() -> Encoder {
         let mut encoder = Encoder::body();
-        encoder.put(&[0; 4]);
+        encoder.put(&[0; LENGTH_PREFIX_BYTES]);
         encoder.framed = true;
         encoder
     }
 
-    /// A frame that starts with the header of a response. The body follows.
+    /// Starts a response frame, and writes its header. The caller adds the body.
     pub fn response(key: ApiKey, version: i16, correlation_id: i32) -> Encoder {
         let mut encoder = Encoder::framed();
         ResponseHeader { correlation_id }.encode(key, version, &mut encoder);
         encoder
     }
 
-    /// As [`Encoder::response`], for a broker: an error code that this version doesn't carry is replaced by the code
-    /// that Kafka gives in that version.
-    pub fn answer(key: ApiKey, version: i16, correlation_id: i32) -> Encoder {
+    /// Starts a response frame as [`Encoder::response`] does. In addition, each error code that
+    /// this version doesn't have is replaced by the code that Kafka sends in that version.
+    pub fn answer/*>broker_response*/(key: ApiKey, version: i16, correlation_id: i32) -> Encoder {
         let mut encoder = Encoder::response(key, version, correlation_id);
         encoder.answers = Some((key, version));
         encoder
     }
 
-    /// A frame that starts with the header of a request. The body follows.
+    /// Starts a request frame, and writes its header. The caller adds the body.
     pub fn request(
         key: ApiKey,
         version: i16,
@@ -84,36 +93,40 @@ impl Encoder {
         encoder
     }
 
-    /// The first error that an [`Encoder::answer`] has written; `NONE` if there was none.
-    pub fn first_code(&self) -> ErrorCode {
+    /// Returns the first error code written to an [`Encoder::answer`], or `NONE`.
+    pub fn first_code/*>first_error_code*/(&self) -> ErrorCode {
         self.first_code
     }
 
-    /// Bytes so far, with the length at the front of a frame.
-    pub fn bytes(&self) -> usize {
+    /// Returns the number of bytes written so far, including a frame's length prefix.
+    pub fn bytes/*>encoded_bytes*/(&self) -> usize {
         self.buffer.len() + self.gathered_bytes
     }
 
     /// Overwrites the field `throttle_time_ms` of a response that has been written, if its version has that field. The
     /// time may depend on the response's size.
     pub fn set_throttle_time_ms(&mut self, millis: i32) {
-        if let Some(at) = self.throttle_at {
-            self.buffer[at..at + 4].copy_from_slice(&millis.to_be_bytes());
+        if let Some(position) = self.throttle_at {
+            self.buffer[position..position + 4].copy_from_slice(&millis.to_be_bytes());
         }
     }
 
+    /// Records that the next field is `throttle_time_ms`, so that it can be overwritten later.
     #[inline]
     pub(crate) fn mark_throttle_time(&mut self) {
         self.throttle_at = Some(self.buffer.len());
     }
 
+    /// Appends raw bytes.
     #[inline]
     pub(crate) fn put(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
+    /// Writes an error code. In a broker's response, substitutes it if the version lacks it, and
+    /// records the first error.
     #[inline]
-    pub(crate) fn put_code(&mut self, code: ErrorCode) {
+    pub(crate) fn put_code/*>put_error_code*/(&mut self, code: ErrorCode) {
         let code = match self.answers {
             Some((key, version)) if !code.is_none() => {
                 let code = substitute(key, version, code);
@@ -127,14 +140,15 @@ impl Encoder {
         self.put(&code.0.to_be_bytes());
     }
 
-    /// Takes bytes over without copying them.
-    pub(crate) fn gather(&mut self, bytes: Bytes) {
+    /// Appends bytes by reference, without copying them.
+    pub(crate) fn gather/*>put_shared*/(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
             self.gathered_bytes += bytes.len();
             self.gathered.push((self.buffer.len(), bytes));
         }
     }
 
+    /// Writes an unsigned varint.
     #[inline(never)]
     pub(crate) fn put_varint(&mut self, value: u32) {
         if value < 0x80 {
@@ -144,7 +158,7 @@ impl Encoder {
         self.put(&bytes[..length]);
     }
 
-    /// Length + 1, or 0 for null.
+    /// Writes a compact length: a varint of the length plus 1, or 0 for null.
     pub(crate) fn put_compact_length(&mut self, length: Option<usize>) {
         let plus_one = length.map_or(Some(0), |n| n.checked_add(1));
         match plus_one.and_then(|n| u32::try_from(n).ok()) {
@@ -153,7 +167,8 @@ impl Encoder {
         }
     }
 
-    /// The count of an array or the length of bytes; -1 is null where it is not compact.
+    /// Writes an array's count or a byte string's length. Unless `compact`, it is an `i32`, with -1
+    /// for null.
     pub(crate) fn put_length(&mut self, length: Option<usize>, compact: bool) {
         if compact {
             return self.put_compact_length(length);
@@ -164,7 +179,8 @@ impl Encoder {
         }
     }
 
-    /// A tagged field: tag, length, and what `write` writes. Records never stand in one.
+    /// Writes a tagged field: its tag, its length, and the output of `write`, which must not
+    /// contain records.
     pub(crate) fn put_tag(&mut self, tag: u32, write: impl FnOnce(&mut Encoder)) {
         self.put_varint(tag);
         let start = self.buffer.len();
@@ -179,19 +195,22 @@ impl Encoder {
         let Ok(length) = u32::try_from(end - start) else {
             return self.fail(ErrorKind::Length);
         };
-        // The length is known only now: the field moves to make room for it.
+        // The length is known only now. Grow the buffer by its width, shift the field to the right,
+        // and write the length in front.
         let (bytes, width) = varint(length);
         self.put(&bytes[..width]);
         self.buffer.copy_within(start..end, start + width);
         self.buffer[start..start + width].copy_from_slice(&bytes[..width]);
     }
 
+    /// Records an error for [`Encoder::finish`] to return, unless there is one already.
     #[cold]
     pub(crate) fn fail(&mut self, kind: ErrorKind) {
         let position = self.bytes();
         self.error.get_or_insert(Error::new(kind, position));
     }
 
+    /// Adds a message's name to the stored error, unless that has one.
     pub(crate) fn name_error(&mut self, message: &'static str) {
         if let Some(error) = &mut self.error
             && error.message.is_empty()
@@ -200,15 +219,15 @@ impl Encoder {
         }
     }
 
-    /// The parts of the message, to be sent in order.
+    /// Fills in the frame's length, and returns the buffers to send, in order.
     ///
     /// # Errors
-    /// `Length` if a string, array or frame is longer than Kafka can say, `Version` if a message
-    /// was written at a version that it does not have.
+    /// `Length` if a string, an array or the frame is too long for the protocol. `Version` if a
+    /// message was written in a version that it does not have.
     pub fn finish(mut self) -> Result<Vec<Bytes>, Error> {
         if self.framed {
-            match i32::try_from(self.bytes() - 4) {
-                Ok(length) => self.buffer[..4].copy_from_slice(&length.to_be_bytes()),
+            match i32::try_from(self.bytes() - LENGTH_PREFIX_BYTES) {
+                Ok(length) => self.buffer[..LENGTH_PREFIX_BYTES].copy_from_slice(&length.to_be_bytes()),
                 Err(_) => self.fail(ErrorKind::Length),
             }
         }
@@ -217,10 +236,10 @@ impl Encoder {
         }
         let mut parts = Vec::with_capacity(self.gathered.len() * 2 + 1);
         let mut split = 0;
-        for (at, bytes) in self.gathered {
-            if at > split {
-                parts.push(self.buffer.split_to(at - split).freeze());
-                split = at;
+        for (position, bytes) in self.gathered {
+            if position > split {
+                parts.push(self.buffer.split_to(position - split).freeze());
+                split = position;
             }
             parts.push(bytes);
         }
@@ -231,9 +250,9 @@ impl Encoder {
     }
 }
 
-/// The bytes of an unsigned varint and how many of them count.
+/// Encodes an unsigned varint. Returns a buffer, and the number of its bytes that are used.
 #[inline]
-fn varint(mut value: u32) -> ([u8; 5], usize) {
+fn varint/*>encode_varint*/(mut value: u32) -> ([u8; 5], usize) {
     let mut bytes = [0; 5];
     let mut length = 0;
     while value >= 0x80 {

@@ -2,19 +2,21 @@
 
 use std::fmt;
 
-/// An error code as it stands in responses; 0 is none. Any number can come from another server.
+/// A Kafka error code, where 0 means success. Another server may send numbers that have no name
+/// here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ErrorCode(pub i16);
 
+/// Defines a constant for each error code, with its name and whether it is retriable.
 macro_rules! codes {
     ($($name:ident = $code:literal $(, $retriable:ident)?;)*) => {
         impl ErrorCode {
             $(pub const $name: ErrorCode = ErrorCode($code);)*
 
-            /// Every code with a name, ascending.
+            /// All named codes, in ascending order.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$name,)*];
 
-            /// The name in Kafka's documentation, if the code has one.
+            /// Returns the code's name in Kafka's documentation, if it has one.
             pub fn name(self) -> Option<&'static str> {
                 match self {
                     $(ErrorCode::$name => Some(stringify!($name)),)*
@@ -22,7 +24,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Whether a client may try again, as Kafka's own client decides.
+            /// Returns whether Kafka's Java client treats the error as retriable.
             pub fn is_retriable(self) -> bool {
                 const RETRIABLE: &[ErrorCode] = &[$($(codes!(@ $retriable $name),)?)*];
                 RETRIABLE.contains(&self)
@@ -171,6 +173,7 @@ codes! {
 }
 
 impl ErrorCode {
+    /// Returns whether the code means success.
     pub fn is_none(self) -> bool {
         self == ErrorCode::NONE
     }

@@ -1,7 +1,9 @@
-//! Mutations of the corpus: no decoder panics, takes much memory, or reads what it can't write.
+//! Fuzzes the decoders with mutations of the corpus. No decoder may panic, allocate, or accept what
+//! can't be encoded again.
 //!
-//! The corpus is one file a message, one line a seed: its version, then the body behind one byte
-//! of that version. A message in one version is one decoder.
+//! The corpus has one file per message and one line per seed. A line has the version as its label,
+//! and then the version as one byte followed by the body. Each version of a message is one fuzz
+//! target.
 
 use std::path::PathBuf;
 
@@ -16,20 +18,20 @@ use super::*;
 static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
 
 fn corpus(name: &str) -> Vec<Seed> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("corpus");
-    read_corpus(&folder.join(format!("{name}.hex")))
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    read_corpus(&dir.join(format!("{name}.hex")))
 }
 
-/// Each version of a message is a decoder: reads it, walks all of it by writing it again, and reads
-/// that.
+/// Fuzzes each version of a message: decodes the input, encodes the result to visit every field,
+/// and decodes that again.
 macro_rules! read_and_write {
     ($name:ident, $fuzz:expr) => {
         let seeds = corpus(stringify!($name));
         for version in <$name as Message>::API.versions() {
-            let own: Vec<Seed> = bodies(&seeds, version).collect();
+            let inputs: Vec<Seed> = bodies(&seeds, version).collect();
             let name = format!("{} {version}", stringify!($name));
-            assert!(!own.is_empty(), "{name} has no seed");
-            let runs = $fuzz.run(&name, &own, |body| {
+            assert!(!inputs.is_empty(), "{name} has no seed");
+            let runs = $fuzz.run(&name, &inputs, |body| {
                 let (decoded, usage) = corelog_fuzz::measure(|| $name::decode(version, body));
                 assert_eq!(
                     usage.allocations, 0,
@@ -40,29 +42,31 @@ macro_rules! read_and_write {
                     message.encode(version, &mut encoder);
                     let written = encoder
                         .finish()
-                        .expect("what was read can be said")
+                        .expect("a decoded message can be encoded")
                         .concat();
-                    let again = $name::decode(version, &written).expect("what was written is read");
-                    // A number that is none equals nothing, itself included; its text does.
+                    let again = $name::decode(version, &written).expect("an encoded message can be decoded");
+                    // NaN is not equal to itself, so fall back to comparing the `Debug` output.
                     if again != message {
                         assert_eq!(format!("{again:?}"), format!("{message:?}"));
                     }
                 }
             });
-            assert!(runs > own.len() as u64, "{name}: {runs} runs");
+            assert!(runs > inputs.len() as u64, "{name}: {runs} runs");
         }
     };
 }
 
-/// The seeds of a version, without it.
+/// Returns the seeds of one version, without their version byte.
 fn bodies(seeds: &[Seed], version: i16) -> impl Iterator<Item = Seed> {
-    let own = move |seed: &&Seed| seed.bytes.first().is_some_and(|v| i16::from(*v) == version);
-    seeds.iter().filter(own).map(|seed| Seed {
+    let has_version = move |seed: &&Seed| seed.bytes.first().is_some_and(|v| i16::from(*v) == version);
+    seeds.iter().filter(has_version).map(|seed| Seed {
         label: seed.label.clone(),
         bytes: seed.bytes[1..].to_vec(),
     })
 }
 
+/// Checks that each seed of a message survives a round trip, and proposes a seed for each version
+/// that has none.
 macro_rules! check_corpus {
     ($name:ident, $missing:ident) => {
         let seeds = corpus(stringify!($name));
@@ -72,7 +76,7 @@ macro_rules! check_corpus {
             let with_version = |body: &[u8]| [&[version as u8], body].concat();
             let mut seen = seeds.iter().filter(|seed| seed.label == label).peekable();
             if seen.peek().is_none() {
-                // Not a large one, but one with something in it.
+                // Propose the largest of some random messages that is still small.
                 let bodies = (0..20).map(|_| {
                     let message: $name = random(&mut random_numbers, version);
                     encode(&message, version)
@@ -92,7 +96,7 @@ macro_rules! check_corpus {
 macro_rules! fuzz_all {
     ($($name:ident = $number:literal, $versions:expr, flexible $flexible:expr,
         $request:ident $(<$rl:lifetime>)?, $response:ident $(<$sl:lifetime>)?;)*) => {
-        /// Also the frozen form of every version: its seeds are read and written as they are.
+        /// The corpus also freezes the encoding: each seed must be encoded again byte for byte.
         #[test]
         fn corpus_has_every_version() {
             let mut missing = Vec::new();
@@ -115,10 +119,10 @@ macro_rules! fuzz_all {
     };
 }
 
-/// Of all APIs together.
+/// Returns the total number of versions of all APIs.
 fn versions() -> u32 {
-    let each = ApiKey::ALL.iter().map(|api| api.versions().count() as u32);
-    each.sum()
+    let counts = ApiKey::ALL.iter().map(|api| api.versions().count() as u32);
+    counts.sum()
 }
 
 with_apis!(fuzz_all);
@@ -135,9 +139,9 @@ fn headers() {
             header.encode(&mut encoder);
             let written = encoder
                 .finish()
-                .expect("what was read can be said")
+                .expect("a decoded message can be encoded")
                 .concat();
-            let (again, _) = RequestHeader::decode(&written).expect("what was written is read");
+            let (again, _) = RequestHeader::decode(&written).expect("an encoded message can be decoded");
             assert_eq!(again, header);
         }
     });

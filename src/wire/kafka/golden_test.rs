@@ -1,4 +1,5 @@
-//! Bytes written by hand from the protocol's description, and refusals.
+//! Tests against bytes that were derived from the protocol's specification, and tests of invalid
+//! input.
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::TopicId;
@@ -152,7 +153,7 @@ fn records_are_split_from_the_frame_and_gathered_again() {
     let batch = Bytes::from_static(b"a record batch");
     let mut encoder = Encoder::request(ApiKey::Produce, 13, 1, None);
     produce(batch.clone().into()).encode(13, &mut encoder);
-    let parts = encoder.finish().expect("it can be said");
+    let parts = encoder.finish().expect("the message can be encoded");
     assert_eq!(parts[1].as_ptr(), batch.as_ptr());
 
     let mut frame = BytesMut::from(&parts.concat()[4..]);
@@ -195,15 +196,16 @@ fn null_and_empty_records_differ() {
 
 #[test]
 fn null_topics_mean_all_also_where_there_is_no_null() {
-    let all = MetadataRequest {
+    let all_topics = MetadataRequest {
         topics: None,
         ..Default::default()
     };
-    assert_eq!(encode(&all, 0), [0; 4]);
-    assert_eq!(encode(&all, 1), [0xff; 4]);
+    assert_eq!(encode(&all_topics, 0), [0; 4]);
+    assert_eq!(encode(&all_topics, 1), [0xff; 4]);
 }
 
-fn refused(version: i16, body: &[u8]) -> ErrorKind {
+/// Returns the kind of error with which a Metadata request fails to decode.
+fn refused/*>decode_error*/(version: i16, body: &[u8]) -> ErrorKind {
     let error = MetadataRequest::decode(version, body).expect_err("it is refused");
     assert_eq!(error.message, "MetadataRequest");
     error.kind
@@ -227,7 +229,7 @@ fn refusals() {
 
 #[test]
 fn a_known_tag_fills_its_length() {
-    // Fetch 12: cluster id (tag 0) in one byte too many.
+    // Fetch 12 with a cluster id (tag 0): first with the exact length, then with one byte too many.
     let mut body = encode(&FetchRequest::default(), 12);
     assert_eq!(body.pop(), Some(0), "no tags");
     body.extend_from_slice(b"\x01\x00\x03\x03ab");
@@ -240,7 +242,7 @@ fn a_known_tag_fills_its_length() {
 }
 
 #[test]
-fn what_cannot_be_said_is_refused_at_the_end() {
+fn what_cannot_be_said_is_refused_at_the_end/*>encoding_errors_are_returned_by_finish*/() {
     let long = "x".repeat(i16::MAX as usize + 1);
     for version in [0, 3] {
         let mut encoder = Encoder::body();
@@ -264,7 +266,7 @@ fn what_cannot_be_said_is_refused_at_the_end() {
 }
 
 #[test]
-fn unknown_headers_are_told_by_their_fixed_part() {
+fn unknown_headers_are_told_by_their_fixed_part/*>an_unknown_header_is_decoded_up_to_its_fixed_part*/() {
     let (header, body) =
         RequestHeader::decode(b"\x00\x12\x00\x63\x00\x00\x00\x05whatever").expect("fixed part");
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Bytes that Apache Kafka's Java client, 4.4.0, writes: the versions that came after 4.2.
+//! Tests against bytes from Kafka's Java client 4.4.0, for the versions that were added after 4.2.
 
 use corelog_base::TopicId;
 

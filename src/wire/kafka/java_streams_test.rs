@@ -1,4 +1,5 @@
-//! Bytes that Apache Kafka 4.4.0 writes for Kafka Streams' own groups, of which the oracle knows nothing.
+//! Tests against bytes from Apache Kafka 4.4.0 for streams groups, which the `kafka-protocol` crate
+//! lacks.
 
 use super::java_test::check;
 use super::*;
@@ -8,7 +9,7 @@ pub(super) const SETTING: KeyValue<'_> = KeyValue {
     value: "v",
 };
 
-fn info() -> StreamsTopicInfo<'static> {
+fn info/*>topic_info*/() -> StreamsTopicInfo<'static> {
     StreamsTopicInfo {
         name: "n",
         partitions: 1,
@@ -38,7 +39,7 @@ const fn endpoint(port: u16) -> StreamsEndpoint<'static> {
     StreamsEndpoint { host: "h", port }
 }
 
-pub(super) fn part() -> StreamsSubtopology<'static> {
+pub(super) fn part/*>subtopology*/() -> StreamsSubtopology<'static> {
     StreamsSubtopology {
         subtopology_id: "s",
         source_topics: vec!["a"].into(),

@@ -1,4 +1,5 @@
-//! Bytes that Apache Kafka's Java client, 4.2.0, writes: versions that the oracle lacks.
+//! Tests against bytes from Kafka's Java client 4.2.0, for versions that the `kafka-protocol` crate
+//! lacks.
 
 use std::fmt::Debug;
 
@@ -9,6 +10,7 @@ use super::*;
 
 const ID: TopicId = TopicId([1, 1, 1, 1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 2, 2, 2]);
 
+/// Checks that `message` encodes to Java's bytes, and that these decode to `message`.
 #[track_caller]
 pub(super) fn check<'a, M: Message<'a> + PartialEq + Debug>(
     version: i16,
@@ -66,7 +68,7 @@ fn offset_commit_10() {
 
 #[test]
 fn offset_fetch_10() {
-    let one = OffsetFetchRequestGroup {
+    let one_topic = OffsetFetchRequestGroup {
         group_id: "g",
         member_id: Some("m"),
         member_epoch: 5,
@@ -79,13 +81,13 @@ fn offset_fetch_10() {
             .into(),
         ),
     };
-    let all = OffsetFetchRequestGroup {
+    let all_topics = OffsetFetchRequestGroup {
         group_id: "h",
         ..Default::default()
     };
     let request = OffsetFetchRequest {
         require_stable: true,
-        groups: vec![one, all].into(),
+        groups: vec![one_topic, all_topics].into(),
         ..Default::default()
     };
     let java =
@@ -305,7 +307,7 @@ fn share_acknowledge_2() {
 
 #[test]
 fn describe_share_group_offsets_1() {
-    let some = DescribeShareGroupOffsetsRequestGroup {
+    let one_topic = DescribeShareGroupOffsetsRequestGroup {
         group_id: "g",
         topics: Some(
             vec![DescribeShareGroupOffsetsRequestTopic {
@@ -315,12 +317,12 @@ fn describe_share_group_offsets_1() {
             .into(),
         ),
     };
-    let all = DescribeShareGroupOffsetsRequestGroup {
+    let all_topics = DescribeShareGroupOffsetsRequestGroup {
         group_id: "h",
         topics: None,
     };
     let request = DescribeShareGroupOffsetsRequest {
-        groups: vec![some, all].into(),
+        groups: vec![one_topic, all_topics].into(),
     };
     let java = b"\x03\x02g\x02\x02t\x02\x00\x00\x00\x01\x00\x00\x02h\x00\x00\x00";
     check(1, &request, java);

@@ -1,13 +1,13 @@
 //! Kafka's protocol: headers, messages of every version that we serve or call, error codes.
 //!
-//! A message is one table (`messages/`); [`ApiKey`] lists the APIs with their versions. A table
-//! makes a plain struct that is used in both directions:
+//! Each message is defined by a table of fields in `messages/`, and [`ApiKey`] lists the APIs with
+//! their versions. A table generates a plain struct that serves for decoding and encoding:
 //!
 //! ```
 //! use corelog_wire::kafka::{ApiKey, Encoder, ErrorCode, ProduceRequest, ProduceResponse};
 //! use corelog_wire::kafka::{PartitionProduceResponse, Records, TopicProduceResponse};
 //!
-//! fn answer(version: i16, correlation_id: i32, body: &[u8]) -> Result<(), corelog_wire::Error> {
+//! fn handle(version: i16, correlation_id: i32, body: &[u8]) -> Result<(), corelog_wire::Error> {
 //!     let request = ProduceRequest::decode(version, body)?;
 //!     let response = ProduceResponse {
 //!         responses: request
@@ -34,12 +34,12 @@
 //!     let _parts = encoder.finish()?;
 //!     Ok(())
 //! }
-//! # let _ = (answer, Records::EMPTY);
+//! # let _ = (handle, Records::EMPTY);
 //! ```
 //!
-//! Rules for those who fill in messages: a field that the version does not have is not written,
-//! so fill in all of them (name and id, for example). `None` where the version has no null is
-//! written as the type's empty value.
+//! When you build a message, fill in the fields of all versions, such as both a topic's name and
+//! its id. Fields that the version lacks are not written. In a version where a field is not
+//! nullable, `None` is written as the type's empty value.
 
 mod api;
 mod array;

@@ -1,21 +1,25 @@
-//! Fields by name, out of what `Debug` prints of a message: ours and the oracle's alike.
+//! Extracts named fields from the `Debug` output of a message, ours or the `kafka-protocol`
+//! crate's.
 //!
-//! Bytes that agree don't show that two fields of one type have each other's names. The types
-//! share no trait, but both derive `Debug`, and the oracle's names are the schema's.
+//! Equal bytes don't reveal two fields of the same type whose names are swapped. The two crates'
+//! types share no trait, but both derive `Debug`, and the oracle uses the names of Kafka's schema.
 
 use std::fmt::Debug;
 
-const NEUTRAL: [&str; 4] = ["0", "-1", "\"\"", "00000000-0000-0000-0000-000000000000"];
+/// The printed values that are ignored, because either side may use them as a default.
+const NEUTRAL/*>DEFAULT_VALUES*/: [&str; 4] = ["0", "-1", "\"\"", "00000000-0000-0000-0000-000000000000"];
 
-/// Every scalar with the name of its field, sorted: the order of fields is the bytes' to show.
+/// Returns each scalar with the name of its field, sorted. The comparison of bytes checks the order
+/// of fields.
 ///
-/// Wrappers are dropped: `Some(TopicName("t"))` is `"t"`. Bytes are numbers, however they are
-/// printed: `[1, 2]` by us, `b"\x01\x02"` by the oracle. Left out are records, which each side
-/// prints in its own way, and values that say nothing, for fields that a version lacks may have
-/// one of these on one side and another on the other: a pair that is mixed up shows with others.
+/// Wrappers are dropped: `Some(TopicName("t"))` becomes `"t"`. Bytes become numbers, whether
+/// printed as `[1, 2]` or as `b"\x01\x02"`. Records are skipped, because each side prints them
+/// differently. Default values are skipped too, because the sides may differ in a field that the
+/// version lacks. Swapped names still show with other values.
 pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
     let mut text = format!("{message:?}");
-    // Our own tagged fields are unknown to the oracle; that it keeps their bytes is compared already.
+    // The oracle doesn't know corelog's tagged fields. The comparison of bytes already checks that
+    // it preserves them.
     for field in [
         "corelog_health: ",
         "corelog_findings: ",
@@ -31,14 +35,14 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         "corelog_prospect: ",
         "corelog_lost: ",
         "unknown_tagged_fields: ",
-        // Of a version that the oracle lacks.
+        // This field belongs to a version that the oracle lacks.
         "is_cordoned: ",
     ] {
         text = without(&text, field);
     }
     let mut rest = text.as_str();
     let mut name = "";
-    let mut found = Vec::new();
+    let mut scalars = Vec::new();
     while let Some(first) = rest.chars().next() {
         let length = match first {
             '"' => string_bytes(rest),
@@ -46,29 +50,30 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
             _ if is_word(first) => rest.find(|c| !is_word(c)).unwrap_or(rest.len()),
             _ => first.len_utf8(),
         };
-        let (token, behind) = rest.split_at(length);
-        rest = behind;
-        if is_word(first) && behind.starts_with(": ") {
+        let (token, after) = rest.split_at(length);
+        rest = after;
+        if is_word(first) && after.starts_with(": ") {
             name = token;
         } else if name == "records" {
             continue;
         } else if let Some(quoted) = token.strip_prefix("b\"") {
             let bytes = unescape(&quoted[..quoted.len() - 1]);
-            let said = bytes.into_iter().map(|b| b.to_string());
-            found.extend(
-                said.filter(|b| !NEUTRAL.contains(&b.as_str()))
+            let numbers = bytes.into_iter().map(|b| b.to_string());
+            scalars.extend(
+                numbers.filter(|b| !NEUTRAL.contains(&b.as_str()))
                     .map(|b| (name.to_owned(), b)),
             );
         } else if is_scalar(token) && !NEUTRAL.contains(&token) {
-            found.push((name.to_owned(), token.to_owned()));
+            scalars.push((name.to_owned(), token.to_owned()));
         }
     }
-    found.sort();
-    found
+    scalars.sort();
+    scalars
 }
 
-/// The text without the values of a field: each reaches to the comma or brace behind it.
-fn without(text: &str, field: &str) -> String {
+/// Removes each occurrence of a field from the text, up to the comma or bracket that ends its
+/// value.
+fn without/*>remove_field*/(text: &str, field: &str) -> String {
     let mut parts = text.split(field);
     let mut kept = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -92,18 +97,19 @@ fn without(text: &str, field: &str) -> String {
     kept
 }
 
-/// Not so are punctuation, and the names of types, variants and error codes.
+/// Returns whether a token is a value, rather than punctuation or the name of a type, variant or
+/// error code.
 fn is_scalar(token: &str) -> bool {
     let is_uuid = token.len() == 36 && token.matches('-').count() == 4;
     token == "true" || token.starts_with('"') || token.parse::<i64>().is_ok() || is_uuid
 }
 
-fn is_word(c: char) -> bool {
+fn is_word/*>is_word_char*/(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '-'
 }
 
-/// The length of a string in quotes at the front of `text`, with both.
-fn string_bytes(text: &str) -> usize {
+/// Returns the length of the quoted string at the start of `text`, including both quotes.
+fn string_bytes/*>quoted_len*/(text: &str) -> usize {
     let mut escaped = false;
     let end = text.char_indices().skip(1).find(|(_, c)| {
         let ends = *c == '"' && !escaped;
@@ -113,7 +119,7 @@ fn string_bytes(text: &str) -> usize {
     end.map_or(text.len(), |(index, _)| index + 1)
 }
 
-/// Bytes as they were before `Debug` escaped them.
+/// Reverses the escaping that `Debug` applies to a byte string.
 fn unescape(text: &str) -> Vec<u8> {
     let mut rest = text.bytes();
     let mut bytes = Vec::new();

@@ -1,4 +1,5 @@
-//! The `kafka-protocol` crate reads what we write and writes what we read, byte for byte.
+//! Compares our encoding with that of the `kafka-protocol` crate (the oracle), byte for byte and in
+//! both directions.
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::Random;
@@ -10,10 +11,10 @@ use super::oracle_fields::fields;
 use super::testing::{encode, random};
 use super::*;
 
-/// Random messages of each kind at each version.
+/// The number of random messages per type and version.
 const MESSAGES: u64 = 60;
 
-/// Versions that the oracle lacks; golden tests show them instead. ListOffsets 11 is version 10
+/// Versions that the oracle lacks; golden tests cover them instead. ListOffsets 11 is version 10
 /// with one more special timestamp; the others have a field or two more.
 const KNOWN_GAPS: [(ApiKey, i16); 11] = [
     (ApiKey::ApiVersions, 5),
@@ -29,7 +30,7 @@ const KNOWN_GAPS: [(ApiKey, i16); 11] = [
     (ApiKey::DescribeShareGroupOffsets, 1),
 ];
 
-/// Adds tagged fields that nobody knows, if the message can have any.
+/// Adds unknown tagged fields to an oracle message, and evaluates to whether its type can have any.
 macro_rules! add_tags {
     (OffsetDeleteRequest, $message:ident) => {
         add_tags!(@none $message)
@@ -55,6 +56,7 @@ macro_rules! add_tags {
     }};
 }
 
+/// Compares random messages of one type with the oracle, in each version.
 macro_rules! compare {
     ($name:ident) => {
         let api = <$name as Message>::API;
@@ -68,34 +70,35 @@ macro_rules! compare {
                 continue;
             }
             for seed in 0..MESSAGES {
-                let what = format!("{} {version}, seed {seed}", stringify!($name));
+                let case = format!("{} {version}, seed {seed}", stringify!($name));
                 let message: $name = random(&mut Random::new(seed), version);
-                // Ours writes, theirs reads and writes the same.
+                // The oracle decodes our bytes, and encodes the same ones.
                 let ours = encode(&message, version);
                 let mut unread = Bytes::from(ours.clone());
-                let mut read = theirs::$name::decode(&mut unread, version).expect(&what);
-                assert!(unread.is_empty(), "{what}");
+                let mut read = theirs::$name::decode(&mut unread, version).expect(&case);
+                assert!(unread.is_empty(), "{case}");
                 let mut written = BytesMut::new();
-                read.encode(&mut written, version).expect(&what);
-                assert_eq!(ours, written, "{what}");
-                assert_eq!(fields(&message), fields(&read), "{what}");
-                // Theirs has written; ours reads and writes the same.
-                let decoded = $name::decode(version, &written).expect(&what);
-                assert_eq!(decoded, message, "{what}");
-                assert_eq!(encode(&decoded, version), written, "{what}");
+                read.encode(&mut written, version).expect(&case);
+                assert_eq!(ours, written, "{case}");
+                assert_eq!(fields(&message), fields(&read), "{case}");
+                // We decode the oracle's bytes, and encode the same ones.
+                let decoded = $name::decode(version, &written).expect(&case);
+                assert_eq!(decoded, message, "{case}");
+                assert_eq!(encode(&decoded, version), written, "{case}");
                 // Tags that we do not know are skipped.
                 if api.is_flexible(version) {
-                    assert!(add_tags!($name, read), "{what}");
+                    assert!(add_tags!($name, read), "{case}");
                     let mut tagged = BytesMut::new();
-                    read.encode(&mut tagged, version).expect(&what);
-                    assert_eq!($name::decode(version, &tagged).expect(&what), message);
+                    read.encode(&mut tagged, version).expect(&case);
+                    assert_eq!($name::decode(version, &tagged).expect(&case), message);
                 }
             }
         }
     };
 }
 
-/// Leaves out what the oracle has no messages of. Bytes of Java's show those, and the corpus shows corelog's own.
+/// Expands to its body only for APIs that the oracle has. Java's bytes cover Kafka's other APIs,
+/// and the corpus covers corelog's.
 macro_rules! known {
     (StreamsGroupHeartbeat, $($then:tt)*) => {};
     (StreamsGroupDescribe, $($then:tt)*) => {};
@@ -123,7 +126,7 @@ macro_rules! compare_all {
         #[test]
         fn numbers_and_headers() {
             $(
-                assert_eq!(ApiKey::of($number), Some(ApiKey::$name));
+                assert_eq!(ApiKey::from_number($number), Some(ApiKey::$name));
                 known! { $name,
                     let key = theirs::ApiKey::$name;
                     assert_eq!(key as i16, ApiKey::$name.number());
@@ -138,6 +141,7 @@ macro_rules! compare_all {
 
 with_apis!(compare_all);
 
+/// Compares the request and response headers of one API version with the oracle's.
 fn headers(api: ApiKey, key: theirs::ApiKey, version: i16) {
     for client_id in [None, Some(""), Some("client-1")] {
         let header = theirs::RequestHeader::default()
@@ -149,7 +153,7 @@ fn headers(api: ApiKey, key: theirs::ApiKey, version: i16) {
         let header_version = key.request_header_version(version);
         header
             .encode(&mut bytes, header_version)
-            .expect("it can be said");
+            .expect("the message can be encoded");
         let mut ours = Encoder::body();
         let (decoded, body) = RequestHeader::decode(&bytes).expect("it is a header");
         decoded.encode(&mut ours);
@@ -162,7 +166,7 @@ fn headers(api: ApiKey, key: theirs::ApiKey, version: i16) {
     let header_version = key.response_header_version(version);
     header
         .encode(&mut bytes, header_version)
-        .expect("it can be said");
+        .expect("the message can be encoded");
     let (decoded, body) = ResponseHeader::decode(api, version, &bytes).expect("it is a header");
     assert_eq!((decoded.correlation_id, body.len()), (-2, 0));
     let mut ours = Encoder::body();

@@ -1,4 +1,4 @@
-//! The records field: bytes that this layer never looks into and never copies.
+//! The records field, whose bytes this crate neither inspects nor copies.
 
 use std::ops::Range;
 
@@ -9,33 +9,33 @@ use crate::Error;
 
 /// Record batches of a Produce request or a Fetch response.
 ///
-/// Decoded, it is a view with its place in the body, so that whoever owns the body can split it
-/// there. To be encoded, it is made from `Bytes`, one or many, which are gathered.
+/// A decoded value is a view with its position in the body, so that the body's owner can split the
+/// records off. A value to encode is built from one or more `Bytes`, which are sent by reference.
 #[derive(Clone, Debug, Default)]
 pub enum Records<'a> {
     #[default]
     Null,
-    /// What was decoded.
+    /// Decoded records, borrowed from the message body.
     View {
         bytes: &'a [u8],
         /// Index of the first byte in the body given to `decode`.
         position: usize,
     },
-    /// One part to send.
+    /// One buffer to send.
     Part(Bytes),
-    /// Parts to send, one after the other.
+    /// Several buffers to send, in order.
     Parts(Vec<Bytes>),
 }
 
 impl<'a> Records<'a> {
-    /// No bytes, but not null: what a Fetch response says when there is nothing.
+    /// Records that are empty but not null, as in a Fetch response without data.
     pub const EMPTY: Self = Records::Part(Bytes::new());
 
     pub fn is_null(&self) -> bool {
         matches!(self, Records::Null)
     }
 
-    /// Bytes in all; null has none.
+    /// Returns the total size in bytes, which is 0 for null.
     pub fn len(&self) -> usize {
         match self {
             Records::Null => 0,
@@ -49,7 +49,7 @@ impl<'a> Records<'a> {
         self.len() == 0
     }
 
-    /// What was decoded; `None` if null, or made to be encoded.
+    /// Returns the decoded bytes, or `None` if the value is null or was built for encoding.
     pub fn bytes(&self) -> Option<&'a [u8]> {
         match self {
             Records::View { bytes, .. } => Some(bytes),
@@ -57,7 +57,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Where the decoded bytes stand in the body given to `decode`.
+    /// Returns the range of the decoded bytes within the body given to `decode`.
     pub fn range(&self) -> Option<Range<usize>> {
         match self {
             Records::View { bytes, position } => Some(*position..position + bytes.len()),
@@ -65,19 +65,20 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Iterates over the underlying buffers, in order.
     fn slices(&self) -> impl Iterator<Item = &[u8]> {
-        let (one, many): (&[u8], &[Bytes]) = match self {
+        let (first, rest): (&[u8], &[Bytes]) = match self {
             Records::Null => (&[], &[]),
             Records::View { bytes, .. } => (bytes, &[]),
             Records::Part(part) => (part, &[]),
             Records::Parts(parts) => (&[], parts),
         };
-        std::iter::once(one).chain(many.iter().map(|part| &part[..]))
+        std::iter::once(first).chain(rest.iter().map(|part| &part[..]))
     }
 }
 
 impl PartialEq for Records<'_> {
-    /// The same bytes, however they are held.
+    /// Compares the bytes, regardless of how they are split into buffers.
     fn eq(&self, other: &Self) -> bool {
         self.is_null() == other.is_null() && self.slices().flatten().eq(other.slices().flatten())
     }

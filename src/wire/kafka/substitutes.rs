@@ -6,21 +6,21 @@
 use super::ApiKey::*;
 use super::{ApiKey, ErrorCode as E};
 
-/// No version of the API carries the code.
+/// The value of "first version" for a code that no version of the API carries.
 const NEVER: i16 = i16::MAX;
 
-/// The API, a code, the first version that carries it, and its substitute in the versions before. Rows apply from top
-/// to bottom, so a later row may replace a substitute again.
+/// The rows of API, error code, first version that carries the code, and its substitute in earlier
+/// versions. Rows apply from top to bottom, so a later row may replace a substitute again.
 #[rustfmt::skip]
 const SUBSTITUTES: &[(ApiKey, E, i16, E)] = &[
-    // A coordinator that loads starts all sessions again, so the member has nothing to do.
+    // A loading coordinator restarts all session timers, so the member need not react.
     (Heartbeat, E::COORDINATOR_LOAD_IN_PROGRESS, NEVER, E::NONE),
-    // The group's state says "Dead".
+    // These versions report the group's state as "Dead" instead.
     (DescribeGroups, E::GROUP_ID_NOT_FOUND, 6, E::NONE),
     (OffsetCommit, E::GROUP_ID_NOT_FOUND, 9, E::ILLEGAL_GENERATION),
     (OffsetCommit, E::STALE_MEMBER_EPOCH, 9, E::UNSUPPORTED_VERSION),
     (OffsetFetch, E::COORDINATOR_NOT_AVAILABLE, NEVER, E::NOT_COORDINATOR),
-    // Share consumers don't know the coordinator of their state: the partition's leader asks it.
+    // Share consumers never contact the share coordinator. The partition's leader does.
     (ShareFetch, E::COORDINATOR_LOAD_IN_PROGRESS, NEVER, E::COORDINATOR_NOT_AVAILABLE),
     (ShareFetch, E::NOT_COORDINATOR, NEVER, E::COORDINATOR_NOT_AVAILABLE),
     (ShareAcknowledge, E::COORDINATOR_LOAD_IN_PROGRESS, NEVER, E::COORDINATOR_NOT_AVAILABLE),
@@ -69,19 +69,20 @@ const SUBSTITUTES: &[(ApiKey, E, i16, E)] = &[
     (DescribeShareGroupOffsets, E::UNKNOWN_TOPIC_ID, NEVER, E::UNKNOWN_TOPIC_OR_PARTITION),
 ];
 
-/// The code that a client of this version gets for `code`.
+/// Returns the code that a client of this API version gets for `code`.
 pub(super) fn substitute(key: ApiKey, version: i16, mut code: E) -> E {
-    for (api, unknown, version_min, known) in SUBSTITUTES {
-        if *api == key && *unknown == code && version < *version_min {
-            code = *known;
+    for (api, original, version_min, replacement) in SUBSTITUTES {
+        if *api == key && *original == code && version < *version_min {
+            code = *replacement;
         }
     }
     code
 }
 
 impl ApiKey {
-    /// The code that a client of the newest version gets for `code`. Native clients get the same.
-    pub fn newest_code(self, code: E) -> E {
+    /// Returns the code that a client of this API's newest version gets for `code`. Native clients
+    /// get the same.
+    pub fn newest_code/*>code_in_newest_version*/(self, code: E) -> E {
         substitute(self, *self.versions().end(), code)
     }
 }
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_answers_of_a_broker_are_changed() {
+    fn only_the_answers_of_a_broker_are_changed/*>only_the_responses_of_a_broker_are_changed*/() {
         let response = HeartbeatResponse {
             error_code: E::COORDINATOR_LOAD_IN_PROGRESS,
             ..Default::default()

@@ -1,4 +1,4 @@
-//! The machine that makes a message out of a table.
+//! The macros that generate a message's structs, decoder and encoder from a table of fields.
 
 use super::{ApiKey, Encoder, Value};
 use crate::Error;
@@ -6,32 +6,32 @@ use crate::Error;
 /// The body of a request or a response.
 pub trait Message<'a>: Value<'a> {
     const API: ApiKey;
+    /// The type's name, for errors.
     const NAME: &'static str;
 
-    /// Reads a body. What it borrows are the bytes of the body. Bytes behind the message are
-    /// ignored, as Kafka does.
+    /// Decodes a message that borrows from `body`. Trailing bytes are ignored, as Kafka does.
     ///
     /// # Errors
-    /// `Version`, and what the fields refuse.
+    /// `Version`, or the error of a malformed field.
     fn decode(version: i16, body: &'a [u8]) -> Result<Self, Error>;
 
-    /// Writes a body behind what the encoder has.
+    /// Appends the message to `encoder`, which stores any error.
     fn encode(&self, version: i16, encoder: &mut Encoder);
 }
 
-/// A request, with the response that answers it.
+/// A request message, with the type of its response.
 pub trait Request<'a>: Message<'a> {
     type Response<'r>: Message<'r>;
 }
 
-/// Makes the structs of a message, the message first.
+/// Defines a request or a response, followed by its nested structures.
 ///
 /// A field is `name: Type [versions]`, then `nullable [versions]` if the type is an `Option`,
 /// then `= default` if that is not the type's own. Fields with tags come last, in a block
 /// `@tagged { tag: field, .. }`; they are not written when they have their default.
 ///
-/// A structure is read by a function of its own. `Name @inline { .. }` puts it into its reader, for
-/// what is read a million times a second: it costs a build far more than it gives elsewhere.
+/// Each structure has its own decoding function. `Name @inline { .. }` inlines that function. Use
+/// it only for structures that are decoded a million times per second, because it slows the build.
 macro_rules! message {
     (
         request $api:ident => $response:ident $(<$rl:lifetime>)?;
@@ -62,15 +62,15 @@ macro_rules! message {
     (@response $response:ident) => { $response };
     (@message $api:ident $name:ident $(<$lt:lifetime>)?) => {
         impl<'a> $name $(<$lt>)? {
-            /// See [`Message::decode`](crate::kafka::Message::decode).
+            /// Decodes a body; see [`Message::decode`](crate::kafka::Message::decode).
             ///
             /// # Errors
-            /// `Version`, and what the fields refuse.
+            /// `Version`, or the error of a malformed field.
             pub fn decode(version: i16, body: &'a [u8]) -> Result<Self, $crate::Error> {
                 <Self as $crate::kafka::Message<'a>>::decode(version, body)
             }
 
-            /// See [`Message::encode`](crate::kafka::Message::encode).
+            /// Encodes a body; see [`Message::encode`](crate::kafka::Message::encode).
             pub fn encode(&self, version: i16, encoder: &mut $crate::kafka::Encoder) {
                 $crate::kafka::Message::encode(self, version, encoder);
             }
@@ -101,6 +101,7 @@ macro_rules! message {
     };
 }
 
+/// Defines structs with their defaults, decoders and encoders. The syntax is that of [`message`].
 macro_rules! structure {
     ($(
         $(#[$meta:meta])* $name:ident $(<$lt:lifetime>)? $(@$hint:ident)? {
@@ -197,6 +198,7 @@ macro_rules! structure {
     )* };
 }
 
+/// Expands to a field's declared default, or else to that of its type.
 macro_rules! default_of {
     () => {
         Default::default()
@@ -206,6 +208,7 @@ macro_rules! default_of {
     };
 }
 
+/// Decodes one field. Null is accepted in the versions that match `$nulls`.
 macro_rules! read_field {
     ($decoder:expr, $version:expr) => {
         $crate::kafka::Value::read($decoder, $version)?
@@ -219,7 +222,8 @@ macro_rules! read_field {
     };
 }
 
-/// Notes where a field is that a broker fills in later.
+/// Records the position of `throttle_time_ms`, which a broker fills in later. Does nothing for
+/// other fields.
 macro_rules! mark_field {
     (throttle_time_ms, $encoder:expr) => {
         $encoder.mark_throttle_time()
@@ -227,6 +231,7 @@ macro_rules! mark_field {
     ($other:ident, $encoder:expr) => {};
 }
 
+/// Encodes one field. `None` becomes null in the versions that match `$nulls`.
 macro_rules! write_field {
     ($value:expr, $encoder:expr, $version:expr) => {
         $crate::kafka::Value::write(&$value, $encoder, $version)
@@ -241,7 +246,7 @@ macro_rules! write_field {
     };
 }
 
-/// Tagged fields that have their default are left out, as Kafka does.
+/// Encodes a structure's tagged fields. Those that have their default are omitted, as Kafka does.
 macro_rules! write_tags {
     ($self:ident, $encoder:ident, $version:ident, []) => {
         $encoder.put_varint(0)
@@ -263,7 +268,7 @@ macro_rules! write_tags {
     }};
 }
 
-/// Lets a structure be null: an i8 before it, -1 for null (KIP-893).
+/// Makes a structure nullable. It is then preceded by an `i8`, which is -1 for null (KIP-893).
 macro_rules! nullable_structure {
     ($name:ident $(<$lt:lifetime>)?) => {
         impl<'a> $crate::kafka::Nullable<'a> for $name $(<$lt>)? {
@@ -299,7 +304,7 @@ pub(crate) use {
     write_tags,
 };
 
-/// The version of an API, if its messages are known.
+/// Returns the encoding for a version of an API, or a `Version` error if it is not supported.
 #[inline]
 pub(crate) fn version_of(api: ApiKey, number: i16) -> Result<super::Version, Error> {
     if !api.versions().contains(&number) {

@@ -1,11 +1,12 @@
-//! Random messages, made from the tables: every field that a version has, at random.
+//! Generates random messages for tests, with a value in every field that the version has.
 
 use bytes::Bytes;
 use corelog_base::{Random, TopicId};
 
 use super::{Array, Encoder, ErrorCode, Message, Nullable, Records, Value, Version};
 
-/// A random value that can be said at a version; fields that it lacks have their defaults.
+/// A type that can generate a random value which is valid in a version. Fields that the version
+/// lacks keep their defaults.
 pub(crate) trait Arbitrary<'a>: Sized {
     fn arbitrary(random: &mut Random, version: Version) -> Self;
 }
@@ -20,6 +21,7 @@ macro_rules! arbitrary_field {
 }
 pub(crate) use arbitrary_field;
 
+/// Returns a random value, or sometimes `None` if the field is nullable.
 pub(crate) fn maybe_null<'a, T: Nullable<'a> + Arbitrary<'a>>(
     random: &mut Random,
     version: Version,
@@ -90,8 +92,8 @@ impl Arbitrary<'_> for TopicId {
     }
 }
 
-/// More bytes than one byte of a varint can say.
-const LONG: &str = "a name whose length needs two bytes when it is said compactly, which is so \
+/// A string whose compact length takes two bytes.
+const LONG/*>LONG_STRING*/: &str = "a name whose length needs two bytes when it is said compactly, which is so \
     from one hundred and twenty-seven bytes on, and this one has some more than those to say it";
 
 impl Arbitrary<'_> for &str {
@@ -131,7 +133,7 @@ impl Arbitrary<'_> for Records<'_> {
 impl<'a, T: Value<'a> + Arbitrary<'a>> Arbitrary<'a> for Array<'a, T> {
     fn arbitrary(random: &mut Random, version: Version) -> Self {
         let count = match random.below(40) {
-            // A count of two bytes, where elements are small.
+            // Sometimes use a count whose varint takes two bytes, but only for small elements.
             0 if T::WIDTH > 0 => 200,
             n => n % 3,
         };
@@ -139,22 +141,23 @@ impl<'a, T: Value<'a> + Arbitrary<'a>> Arbitrary<'a> for Array<'a, T> {
     }
 }
 
-/// A body as one piece.
+/// Encodes a message body into one contiguous buffer.
 pub(crate) fn encode<'a>(message: &impl Message<'a>, version: i16) -> Vec<u8> {
     let mut encoder = Encoder::body();
     message.encode(version, &mut encoder);
     concat(encoder)
 }
 
+/// Finishes an encoder, and joins its buffers.
 pub(crate) fn concat(encoder: Encoder) -> Vec<u8> {
     let bytes = encoder.bytes();
-    let parts = encoder.finish().expect("the message can be said");
-    let whole = parts.concat();
-    assert_eq!(whole.len(), bytes, "the encoder knows its length");
-    whole
+    let parts = encoder.finish().expect("the message can be encoded");
+    let joined = parts.concat();
+    assert_eq!(joined.len(), bytes, "the encoder knows its length");
+    joined
 }
 
-/// A random message at a version.
+/// Generates a random message for a version.
 pub(crate) fn random<'a, M: Message<'a> + Arbitrary<'a>>(random: &mut Random, number: i16) -> M {
     let flexible = M::API.is_flexible(number);
     M::arbitrary(random, Version { number, flexible })

@@ -1,4 +1,4 @@
-//! What can be a field of a message.
+//! The traits for the field types of messages, and their implementations for primitives.
 
 use corelog_base::TopicId;
 
@@ -6,49 +6,54 @@ use super::decoder::STRING_BYTES_MAX;
 use super::{Decoder, Encoder, ErrorCode};
 use crate::{Error, ErrorKind};
 
+/// The result of decoding a value.
 type Result<T> = std::result::Result<T, Error>;
 
 /// The version at which a message is read or written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Version {
     pub number: i16,
-    /// Compact lengths and tagged fields (KIP-482).
+    /// Whether the version uses compact lengths and tagged fields (KIP-482).
     pub flexible: bool,
 }
 
-/// A value of a field or an element of an array. A field that may be null is an `Option` of it.
+/// A type that can be a field of a Kafka message, or an element of an array. A nullable field is an
+/// `Option` of it.
 pub trait Value<'a>: Sized {
-    /// Bytes that every value of this type takes, or 0 if they differ.
+    /// The encoded size in bytes if it is fixed, and otherwise 0.
     const WIDTH: usize = 0;
 
     /// Reads one value.
     ///
     /// # Errors
-    /// What the primitives of [`Decoder`] refuse, and `Null`.
+    /// Those of [`Decoder`], and `Null` for a null value.
     fn read(decoder: &mut Decoder<'a>, version: Version) -> Result<Self>;
 
-    /// Writes one value. What can't be written is remembered by the encoder, whose
-    /// [`finish`](Encoder::finish) then refuses.
+    /// Writes one value. The encoder stores any error, and returns it from
+    /// [`finish`](Encoder::finish).
     ///
     /// The primitives are never inlined: messages have thousands of fields, and each would get its
     /// own code to grow the buffer.
     fn write(&self, encoder: &mut Encoder, version: Version);
 }
 
-/// A value that has a form for null.
+/// A field type that has an encoding for null.
 pub trait Nullable<'a>: Value<'a> + Default {
     /// Reads a value or null.
     ///
     /// # Errors
-    /// As [`Value::read`], but for `Null`.
+    /// As [`Value::read`], except for `Null`.
     fn read_nullable(decoder: &mut Decoder<'a>, version: Version) -> Result<Option<Self>>;
 
+    /// Writes a value, or null for `None`.
     fn write_nullable(value: Option<&Self>, encoder: &mut Encoder, version: Version);
 }
 
 /// A field whose nullability depends on the version; used by the tables.
 pub(crate) trait MaybeNull<'a>: Sized {
+    /// Reads the field, and accepts null only if `nullable`.
     fn read_if(decoder: &mut Decoder<'a>, version: Version, nullable: bool) -> Result<Self>;
+    /// Writes the field. Unless `nullable`, `None` is written as the type's default.
     fn write_if(&self, encoder: &mut Encoder, version: Version, nullable: bool);
 }
 
@@ -72,6 +77,7 @@ impl<'a, T: Nullable<'a>> MaybeNull<'a> for Option<T> {
     }
 }
 
+/// Implements [`Value`] for a big-endian integer.
 macro_rules! integer {
     ($type:ident) => {
         impl<'a> Value<'a> for $type {

@@ -1,26 +1,30 @@
-//! What can be asked, and in which versions.
+//! The APIs of the native protocol, and the negotiation of their versions.
 
-/// A request and its response.
+/// An API of the native protocol, by its number in the frame header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u16)]
 pub enum Api {
-    /// Version 2 is the login.
+    /// Exchanges identities and version ranges. Version 2 is the SASL login.
     Hello = 1,
-    /// Version 2 has the addresses of all nodes, and can push changes.
+    /// Describes topics and their leaders. Version 2 adds the addresses of all nodes, and can push
+    /// changes.
     Metadata = 2,
     CreateTopic = 3,
     DeleteTopic = 4,
+    /// Allocates a producer id for an idempotent producer.
     InitProducer = 5,
     Produce = 6,
     Fetch = 7,
-    /// Answered by frames with [`super::FLAG_MORE`] until it ends.
+    /// Starts a stream of pushed batches. Each response frame but the last has
+    /// [`super::FLAG_MORE`].
     Subscribe = 8,
-    /// More credit for a subscription. No answer.
+    /// Lets a subscription send more bytes. It has no response.
     Credit = 9,
-    /// Ends a subscription: its last frame has no [`super::FLAG_MORE`]. No answer of its own.
+    /// Ends a subscription, whose last frame then lacks [`super::FLAG_MORE`]. It has no response of
+    /// its own.
     Unsubscribe = 10,
     ListOffsets = 11,
-    /// A topic's settings.
+    /// Returns a topic's settings.
     DescribeTopic = 12,
     FindCoordinator = 13,
     GroupHeartbeat = 14,
@@ -54,6 +58,7 @@ impl Api {
         Api::EndTransaction,
     ];
 
+    /// Returns the API's number in a frame header.
     pub const fn number(self) -> u16 {
         self as u16
     }
@@ -62,7 +67,7 @@ impl Api {
         Self::ALL.into_iter().find(|api| api.number() == number)
     }
 
-    /// What this build speaks.
+    /// Returns the versions of this API that this build supports.
     pub const fn range(self) -> ApiRange {
         let max = match self {
             Api::Hello | Api::Metadata | Api::Fetch | Api::Subscribe | Api::ListOffsets => 2,
@@ -77,46 +82,48 @@ impl Api {
     }
 }
 
-/// The versions of an API that one side speaks, both inclusive.
+/// The versions of an API that one side supports, both inclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ApiRange {
-    /// May be one that is not known here.
+    /// The API's number, which may be unknown to this build.
     pub api: u16,
     pub min: u16,
     pub max: u16,
 }
 
-/// The version to use: the lower of the maxima, if both sides speak it.
-pub fn common(ours: ApiRange, theirs: ApiRange) -> Option<u16> {
-    debug_assert_eq!(ours.api, theirs.api);
-    let version = ours.max.min(theirs.max);
-    (version >= ours.min && version >= theirs.min).then_some(version)
+/// Returns the highest version that both sides support, if there is one.
+pub fn common/*>negotiate_version*/(local: ApiRange, peer: ApiRange) -> Option<u16> {
+    debug_assert_eq!(local.api, peer.api);
+    let version = local.max.min(peer.max);
+    (version >= local.min && version >= peer.min).then_some(version)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::RangeInclusive;
+
     use super::*;
 
-    fn check(ours: (u16, u16), theirs: (u16, u16), expected: Option<u16>) {
-        let range = |(min, max)| ApiRange { api: 6, min, max };
-        assert_eq!(common(range(ours), range(theirs)), expected);
-        assert_eq!(common(range(theirs), range(ours)), expected);
+    fn check(local: RangeInclusive<u16>, peer: RangeInclusive<u16>, expected: Option<u16>) {
+        let range = |versions: &RangeInclusive<u16>| ApiRange { api: 6, min: *versions.start(), max: *versions.end() };
+        assert_eq!(common(range(&local), range(&peer)), expected);
+        assert_eq!(common(range(&peer), range(&local)), expected);
     }
 
     #[test]
     fn the_lower_maximum_counts_if_both_have_it() {
-        check((1, 2), (1, 2), Some(2));
-        check((1, 2), (1, 3), Some(2));
-        check((1, 2), (1, 1), Some(1));
-        check((1, 2), (2, 3), Some(2));
-        check((1, 2), (3, 4), None);
+        check(1..=2, 1..=2, Some(2));
+        check(1..=2, 1..=3, Some(2));
+        check(1..=2, 1..=1, Some(1));
+        check(1..=2, 2..=3, Some(2));
+        check(1..=2, 3..=4, None);
     }
 
     #[test]
     fn numbers_are_frozen() {
-        for (at, api) in (1..).zip(Api::ALL) {
-            assert_eq!(api.number(), at);
-            assert_eq!(Api::from_number(at), Some(api));
+        for (number, api) in (1..).zip(Api::ALL) {
+            assert_eq!(api.number(), number);
+            assert_eq!(Api::from_number(number), Some(api));
         }
         assert_eq!(Api::from_number(0), None);
         assert_eq!(Api::from_number(20), None);

@@ -1,4 +1,4 @@
-//! A message to bytes, and the archive of a frame that has arrived.
+//! Encodes a message as a frame, and gives access to the archive of a received frame.
 
 use bytes::Bytes;
 use rkyv::api::high::{HighSerializer, HighValidator};
@@ -11,23 +11,24 @@ use super::api::Api;
 use super::header::{ALIGN, HEADER_BYTES, Header, META_BYTES_MAX, error};
 use crate::{Error, ErrorKind};
 
-/// Header and archive of most messages.
-const HEAD_BYTES: usize = 256;
+/// The initial capacity of a frame's buffer, which holds the header and archive of most messages.
+const HEAD_BYTES/*>INITIAL_HEAD_BYTES*/: usize = 256;
 
-/// A type of one version of an API, as a request or as a response.
+/// The request or the response of one version of a native API.
 pub trait Message: Archive {
     const API: Api;
     const VERSION: u16;
-    /// [`super::FLAG_RESPONSE`] or nothing.
+    /// The header flags of this type: [`super::FLAG_RESPONSE`] for a response, and 0 for a request.
     const FLAGS: u8;
 
-    /// The first error that it tells of, as Kafka's number; 0 if there is none.
+    /// Returns the first Kafka error code in the message, or 0 if there is none.
     fn first_error(&self) -> i16 {
         0
     }
 }
 
-/// Makes types the [`Message`]s of one version. A response may list its errors.
+/// Implements [`Message`] for the types of one version. A response may add a closure that lists its
+/// error codes.
 macro_rules! messages {
     ($version:literal; $($type:ident: $api:ident $flags:expr $(, |$message:ident| $errors:expr)?;)*) => {$(
         impl super::Message for $type {
@@ -43,16 +44,16 @@ macro_rules! messages {
 }
 pub(super) use messages;
 
-/// A message that can be sent. Every [`Message`] is one.
+/// A message that can be encoded, without rkyv's trait bounds. Every [`Message`] implements it.
 pub trait Outbound {
-    /// [`encode`]d.
+    /// Encodes the message and a payload as a frame.
     ///
     /// # Errors
-    /// As there.
+    /// Those of [`encode`].
     fn frame(&self, correlation: u64, flags: u8, payload: Vec<Bytes>) -> Result<Vec<Bytes>, Error>;
 
-    /// Its API, and [`Message::first_error`].
-    fn outcome(&self) -> (Api, i16);
+    /// Returns the message's API and its [`Message::first_error`].
+    fn outcome/*>api_and_error*/(&self) -> (Api, i16);
 }
 
 impl<M> Outbound for M
@@ -68,8 +69,8 @@ where
     }
 }
 
-/// The parts of a frame, gathered: the payload is not copied, and the archive is written behind the
-/// header's place.
+/// Encodes a frame, and returns its buffers. The first has the header and the archive. The payload
+/// follows without being copied.
 ///
 /// # Errors
 /// `Length` if the archive is longer than [`META_BYTES_MAX`], or the payload than 4 GiB.
@@ -82,14 +83,14 @@ pub fn encode<M>(
 where
     M: Message + for<'a> Serialize<HighSerializer<AlignedVec, ArenaHandle<'a>, rancor::Error>>,
 {
-    // Room for a message of a few parts, so that it does not grow.
+    // The header depends on the archive, so reserve its bytes now and fill them in afterwards.
     let mut head = AlignedVec::with_capacity(HEAD_BYTES);
     head.extend_from_slice(&[0; HEADER_BYTES]);
     let head = rkyv::api::high::to_bytes_in::<_, rancor::Error>(message, head);
     let mut head = head.map_err(|_| error(ErrorKind::Length))?;
     let payload_bytes = payload.iter().map(|part| part.len() as u64).sum::<u64>();
     let payload_bytes = u32::try_from(payload_bytes).map_err(|_| error(ErrorKind::Length))?;
-    let (place, meta) = head
+    let (header, meta) = head
         .split_first_chunk_mut::<HEADER_BYTES>()
         .ok_or(error(ErrorKind::Length))?;
     if meta.len() > META_BYTES_MAX as usize {
@@ -97,9 +98,8 @@ where
     }
     let root = rkyv::api::root_position::<M::Archived>(meta.len());
     let root = u32::try_from(root).map_err(|_| error(ErrorKind::Length))?;
-    let selector = (M::API.number(), M::VERSION);
     let flags = M::FLAGS | flags;
-    *place = Header::seal(flags, selector, correlation, (meta, root), payload_bytes);
+    *header = Header::seal(flags, M::API.number(), M::VERSION, correlation, meta, root, payload_bytes);
     head.resize(head.len().next_multiple_of(ALIGN), 0);
     let mut parts = Vec::with_capacity(1 + payload.len());
     parts.push(Bytes::from_owner(head));
@@ -107,19 +107,21 @@ where
     Ok(parts)
 }
 
-/// The archive of a frame, aligned, with a checksum that matches. Not validated yet.
-pub struct Meta {
+/// The header of a received frame, with an owned and aligned copy of its archive. The checksum is
+/// verified, but the archive is not validated yet.
+pub struct Meta/*>FrameMeta*/ {
     header: Header,
-    /// A copy: what a socket gives is not aligned. Archives are short, payloads are not copied.
+    /// The archive, copied because socket buffers are not aligned. Archives are short, and the
+    /// payload is not copied.
     bytes: AlignedVec,
 }
 
 impl Meta {
-    /// From the bytes of a frame, header included.
+    /// Verifies the checksum of `frame`, which starts with its header, and copies the archive.
     ///
     /// # Errors
     /// `Truncated`, `Length` or `Checksum`.
-    pub fn of(header: Header, frame: &[u8]) -> Result<Self, Error> {
+    pub fn of/*>from_frame*/(header: Header, frame: &[u8]) -> Result<Self, Error> {
         let end = HEADER_BYTES + header.meta_bytes as usize;
         let meta = frame
             .get(HEADER_BYTES..end)
@@ -134,11 +136,11 @@ impl Meta {
         &self.header
     }
 
-    /// The message, validated and read in place.
+    /// Validates the archive as message `M`, and returns it without deserialising. The caller
+    /// selects `M` by the header's API, version and response flag.
     ///
     /// # Errors
-    /// `Archive` if these bytes are no such message. Which message they should be, the caller has
-    /// from the header: api, version and whether it is a response.
+    /// `Archive` if the bytes are not a valid `M`.
     pub fn read<M>(&self) -> Result<&M::Archived, Error>
     where
         M: Message,

@@ -1,11 +1,12 @@
-//! Mutations of archives and frames: nothing panics, takes memory before it is validated, or reads
-//! what can't be written. What is validated is walked to its end.
+//! Fuzzes archives and frames. Validation must not panic or allocate, and a valid archive must
+//! survive a complete round trip.
 
 use bytes::Bytes;
 use corelog_fuzz::{Fuzz, Seed, measure};
 use rkyv::rancor;
 
 use super::header::error;
+use super::native_test::meta_of;
 use super::*;
 use crate::ErrorKind;
 
@@ -14,7 +15,8 @@ const LIMITS: Limits = Limits {
     payload_bytes_max: 1 << 20,
 };
 
-/// The root's position, then the archive: the checksum is made right again after a mutation.
+/// Makes a seed from a frame: the root's position, followed by the archive. The header is left out,
+/// so that each mutant can get a correct checksum.
 fn seed(label: &str, frame: &[u8]) -> Seed {
     let header = Header::parse(frame, LIMITS).unwrap();
     let meta = &frame[HEADER_BYTES..HEADER_BYTES + header.meta_bytes as usize];
@@ -24,17 +26,20 @@ fn seed(label: &str, frame: &[u8]) -> Seed {
     }
 }
 
-/// A frame with this archive.
+/// Builds a frame with a correct checksum around a mutated seed.
 fn sealed<M: Message>(input: &[u8]) -> Result<(Header, Vec<u8>), crate::Error> {
     let short = error(ErrorKind::Truncated);
     let (root, meta) = input.split_first_chunk::<4>().ok_or(short)?;
-    let selector = (M::API.number(), M::VERSION);
     let root = u32::from_le_bytes(*root);
-    let head = Header::seal(M::FLAGS, selector, 7, (meta, root), 0);
+    let head = Header::seal(M::FLAGS, M::API.number(), M::VERSION, 7, meta, root, 0);
     Ok((Header::parse(&head, LIMITS)?, [&head[..], meta].concat()))
 }
 
-/// Each message is a decoder.
+fn view_of(header: Header, frame: &[u8]) -> View<'_> {
+    View::of(header, frame).expect("the checksum is right")
+}
+
+/// Fuzzes one message type, with the given messages as seeds.
 macro_rules! read_and_write {
     ($fuzz:expr, $type:ty, $messages:expr) => {{
         let messages: Vec<$type> = $messages;
@@ -49,14 +54,14 @@ macro_rules! read_and_write {
             let Ok((header, frame)) = sealed::<$type>(input) else {
                 return;
             };
-            let view = View::of(header, &frame).expect("the checksum is right");
+            let view = view_of(header, &frame);
             let (read, usage) = measure(|| view.read::<$type>());
             assert_eq!(usage.allocations, 0, "validation takes no memory");
             if let Ok(archived) = read {
                 let message = rkyv::deserialize::<$type, rancor::Failure>(archived).unwrap();
                 let again = encode(7, 0, &message, Vec::new()).unwrap().concat();
-                let again = Meta::of(Header::parse(&again, LIMITS).unwrap(), &again).unwrap();
-                let again = again.read::<$type>().expect("what was written is read");
+                let again = meta_of(&again).unwrap();
+                let again = again.read::<$type>().expect("an encoded message can be decoded");
                 let again = rkyv::deserialize::<$type, rancor::Failure>(again).unwrap();
                 assert_eq!(again, message);
             }
@@ -79,10 +84,10 @@ fn fetch_parts() -> Vec<v1::FetchPart> {
 
 fn produce_parts() -> Vec<v1::ProducePart> {
     (0..3)
-        .map(|place| v1::ProducePart {
+        .map(|index| v1::ProducePart {
             topic: [9; 16],
             partition: 1,
-            position: place * 5,
+            position: index * 5,
             bytes: 5,
         })
         .collect()
@@ -114,7 +119,8 @@ fn mutated_requests_are_refused_or_harmless() {
         }]
     });
     read_and_write!(fuzz, v2::LoginRequest, {
-        let (mechanism, token) = (name(), name().into_bytes());
+        let mechanism = name();
+        let token = name().into_bytes();
         vec![v2::LoginRequest { mechanism, token }]
     });
     read_and_write!(fuzz, v1::MetadataRequest, {
@@ -189,9 +195,9 @@ fn mutated_requests_on_records_are_refused_or_harmless() {
     read_and_write!(fuzz, v1::ListOffsetsRequest, vec![list]);
 }
 
-/// Whole frames, the checksum left as it comes: what is let through is what was sent.
+/// Mutates whole frames without correcting the checksum. A frame that passes must be the original.
 #[test]
-fn mutated_frames_are_refused_or_whole() {
+fn mutated_frames_are_refused_or_whole/*>mutated_frames_are_refused_or_intact*/() {
     let fuzz = Fuzz::from_env(16);
     let produce = v1::ProduceRequest {
         acks: -1,

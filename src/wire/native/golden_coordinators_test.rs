@@ -1,4 +1,4 @@
-//! The bytes of the messages of groups and transactions, frozen.
+//! Freezes the encoding of the messages for groups and transactions.
 
 use super::golden_v2_test::{check, hex};
 use super::groups::*;

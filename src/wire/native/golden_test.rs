@@ -1,4 +1,4 @@
-//! The bytes of every message, frozen.
+//! Freezes the encoding of every message of version 1.
 
 use bytes::Bytes;
 use rkyv::{Deserialize, rancor};
@@ -19,14 +19,15 @@ macro_rules! check {
     ($message:expr, $payload:expr, $golden:expr) => {{
         let message = $message;
         let frame = joined(&encode(7, 0, &message, $payload).unwrap());
-        let found = meta_of(&frame).unwrap();
-        assert_eq!(found.header().frame_bytes(), frame.len());
-        let read = read_back(&message, &found);
+        let meta = meta_of(&frame).unwrap();
+        assert_eq!(meta.header().frame_bytes(), frame.len());
+        let read = read_back(&message, &meta);
         assert_eq!(read, message);
         assert_eq!(hex(&frame), $golden, "{message:?}");
     }};
 }
 
+/// Deserialises an archive. The first argument only selects the type.
 fn read_back<M>(_: &M, meta: &Meta) -> M
 where
     M: Message,

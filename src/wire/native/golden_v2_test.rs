@@ -1,4 +1,4 @@
-//! The bytes of what version 2 changes, frozen; and that it says what version 1 said.
+//! Freezes the encoding of the messages of version 2, and their conversions from version 1.
 
 use super::native_test::{joined, meta_of};
 use super::v2::*;
@@ -8,6 +8,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
+/// Checks that a message encodes to the frozen bytes, and decodes to itself.
 macro_rules! check {
     ($type:ident, $message:expr, $golden:expr) => {{
         let message: $type = $message;
@@ -259,7 +260,7 @@ fn sizes_and_alignments_are_frozen() {
             align_of::<<$type as rkyv::Archive>::Archived>()
         )),*]};
     }
-    let found = sizes!(
+    let layouts = sizes!(
         FetchRequest,
         Fetched,
         Aborted,
@@ -270,7 +271,7 @@ fn sizes_and_alignments_are_frozen() {
         Topic
     );
     assert_eq!(
-        found,
+        layouts,
         [
             (24, 4),
             (48, 8),

@@ -13,53 +13,64 @@ use corelog_base::{crc32c, crc32c_append};
 
 use crate::{Error, ErrorKind};
 
+/// The size of a native frame's header.
 pub const HEADER_BYTES: usize = 32;
-/// As much of a frame as tells its length.
+/// The number of bytes that must be read to know a frame's length.
 pub const PREFIX_BYTES: usize = HEADER_BYTES;
-/// No archive is longer.
+/// The maximum size of a frame's archive (its meta).
 pub const META_BYTES_MAX: u32 = 1 << 20;
-/// The payload begins at a multiple of this in the frame.
+/// The alignment in bytes of an archive in memory, and of the payload within a frame.
 pub(super) const ALIGN: usize = 16;
-/// This frame answers one.
+/// The header flag that marks a response.
 pub const FLAG_RESPONSE: u8 = 1;
-/// More frames with this correlation id follow.
+/// The header flag that announces more frames with this correlation id.
 pub const FLAG_MORE: u8 = 2;
 
+/// The first two bytes of every frame, "cL".
 const MAGIC: u16 = 0x4c63;
+/// The version of the frame layout, which is independent of API versions.
 const FRAME_VERSION: u8 = 1;
-const FLAGS: u8 = FLAG_RESPONSE | FLAG_MORE;
+/// All defined flags. A frame with any other is rejected.
+const FLAGS/*>KNOWN_FLAGS*/: u8 = FLAG_RESPONSE | FLAG_MORE;
 
+/// The decoded header of a native frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Header {
+pub struct Header/*>NativeHeader*/ {
+    /// A combination of [`FLAG_RESPONSE`] and [`FLAG_MORE`].
     pub flags: u8,
-    /// May be one that is not known here.
+    /// The API's number, which may be unknown to this build.
     pub api: u16,
+    /// The version of the API.
     pub version: u16,
+    /// The id that the client chose for a request, and that its responses repeat.
     pub correlation: u64,
+    /// The size of the rkyv archive, without padding.
     pub meta_bytes: u32,
+    /// The position of the archive's root object within the archive.
     pub root: u32,
     pub payload_bytes: u32,
+    /// The CRC32C of the header, with this field as 0, and of the archive.
     crc: u32,
 }
 
-/// What a frame may hold, in bytes.
+/// The largest archive and payload that a receiver accepts in one frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
+pub struct Limits/*>NativeFrameLimits*/ {
     pub meta_bytes_max: u32,
     pub payload_bytes_max: u32,
 }
 
 impl Header {
-    /// Reads a header; nothing of it is believed before [`Header::check`] has seen the meta, but its
-    /// lengths are within the limits.
+    /// Decodes a header, and checks its lengths against `limits`. Its other fields can't be trusted
+    /// before [`Header::check`] has passed.
     ///
     /// # Errors
     /// `Truncated` below 32 bytes; `Version` for another magic, frame version or flag; `Length` above
     /// the limits.
     pub fn parse(bytes: &[u8], limits: Limits) -> Result<Self, Error> {
         let fields: &[u8; HEADER_BYTES] = bytes.first_chunk().ok_or(error(ErrorKind::Truncated))?;
-        let known = u16_at(fields, 0) == MAGIC && fields[2] == FRAME_VERSION;
-        if !known || fields[3] & !FLAGS != 0 {
+        let is_native = u16_at(fields, 0) == MAGIC && fields[2] == FRAME_VERSION;
+        if !is_native || fields[3] & !FLAGS != 0 {
             return Err(error(ErrorKind::Version));
         }
         let header = Self {
@@ -82,11 +93,11 @@ impl Header {
         }
     }
 
-    /// Whether header and meta are as they were sent.
+    /// Verifies the checksum over this header and the archive `meta`.
     ///
     /// # Errors
     /// `Length` if `meta` has another length; `Checksum`.
-    pub fn check(&self, meta: &[u8]) -> Result<(), Error> {
+    pub fn check/*>verify_checksum*/(&self, meta: &[u8]) -> Result<(), Error> {
         if meta.len() != self.meta_bytes as usize {
             return Err(error(ErrorKind::Length));
         }
@@ -98,12 +109,12 @@ impl Header {
         }
     }
 
-    /// Where the payload begins in the frame.
-    pub fn payload_at(&self) -> usize {
+    /// Returns the position in the frame at which the payload starts.
+    pub fn payload_at/*>payload_position*/(&self) -> usize {
         (HEADER_BYTES + self.meta_bytes as usize).next_multiple_of(ALIGN)
     }
 
-    /// The whole frame.
+    /// Returns the size of the whole frame: header, archive, padding and payload.
     pub fn frame_bytes(&self) -> usize {
         self.payload_at() + self.payload_bytes as usize
     }
@@ -112,16 +123,19 @@ impl Header {
         self.flags & FLAG_RESPONSE != 0
     }
 
+    /// Returns whether more frames with this correlation id follow.
     pub fn has_more(&self) -> bool {
         self.flags & FLAG_MORE != 0
     }
 
-    /// A header for this meta, with its checksum.
-    pub(super) fn seal(
+    /// Encodes the header for the archive `meta`, including the checksum over both.
+    pub(super) fn seal/*>encode_with_checksum*/(
         flags: u8,
-        (api, version): (u16, u16),
+        api: u16,
+        version: u16,
         correlation: u64,
-        (meta, root): (&[u8], u32),
+        meta: &[u8],
+        root: u32,
         payload_bytes: u32,
     ) -> [u8; HEADER_BYTES] {
         let header = Self {
@@ -137,7 +151,8 @@ impl Header {
         header.fields(checksum(&header.fields(0), meta))
     }
 
-    fn fields(&self, crc: u32) -> [u8; HEADER_BYTES] {
+    /// Encodes the header with the given value in its checksum field.
+    fn fields/*>encode*/(&self, crc: u32) -> [u8; HEADER_BYTES] {
         let mut out = [0; HEADER_BYTES];
         out[0..2].copy_from_slice(&MAGIC.to_le_bytes());
         out[2] = FRAME_VERSION;
@@ -153,18 +168,22 @@ impl Header {
     }
 }
 
+/// Returns the CRC32C of an encoded header followed by its archive.
 fn checksum(fields: &[u8], meta: &[u8]) -> u32 {
     crc32c_append(crc32c(fields), meta)
 }
 
-pub(super) fn error(kind: ErrorKind) -> Error {
+/// Creates an error about a native frame.
+pub(super) fn error/*>frame_error*/(kind: ErrorKind) -> Error {
     Error::native(kind)
 }
 
-fn u16_at(fields: &[u8; HEADER_BYTES], at: usize) -> u16 {
-    u16::from_le_bytes([fields[at], fields[at + 1]])
+/// Reads a little-endian `u16` from an encoded header.
+fn u16_at(fields: &[u8; HEADER_BYTES], position: usize) -> u16 {
+    u16::from_le_bytes([fields[position], fields[position + 1]])
 }
 
-fn u32_at(fields: &[u8; HEADER_BYTES], at: usize) -> u32 {
-    u32::from(u16_at(fields, at)) | u32::from(u16_at(fields, at + 2)) << 16
+/// Reads a little-endian `u32` from an encoded header.
+fn u32_at(fields: &[u8; HEADER_BYTES], position: usize) -> u32 {
+    u32::from(u16_at(fields, position)) | u32::from(u16_at(fields, position + 2)) << 16
 }

@@ -1,10 +1,10 @@
 //! corelog's own protocol: a header of 32 bytes, an rkyv archive that is validated and read in
 //! place, and an opaque payload of record batches. Every byte is in `docs/internals/formats.md`.
 //!
-//! A message is a type of [`v1`], [`v2`], [`groups`] or [`transactions`], which are frozen;
-//! (api, version) selects it. What a
-//! later version adds has a type of its own, with `From` the one before. `Hello` exchanges ranges,
-//! and a client uses the lower of the two maxima.
+//! The header's API and version select a message type in [`v1`], [`v2`], [`groups`] or
+//! [`transactions`]. Released types are frozen. A later version gets a type of its own, with a
+//! `From` conversion from the previous one. `Hello` exchanges version ranges, and a client uses the
+//! lower of the two maxima.
 
 mod api;
 mod frame;

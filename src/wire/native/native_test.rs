@@ -1,4 +1,4 @@
-//! Layouts that are frozen, and bytes that are not what they claim to be.
+//! Tests the frozen layouts of archives, and the rejection of corrupt frames.
 
 use bytes::Bytes;
 use corelog_base::Random;
@@ -21,13 +21,13 @@ pub(super) fn meta_of(frame: &[u8]) -> Result<Meta, crate::Error> {
     Meta::of(Header::parse(frame, LIMITS)?, frame)
 }
 
-/// What an archive is laid out as on every machine.
+/// An archive must have the same layout on every machine.
 #[test]
 fn sizes_and_alignments_are_frozen() {
     macro_rules! sizes {
         ($($type:ty),*) => {[$((size_of::<<$type as Archive>::Archived>(), align_of::<<$type as Archive>::Archived>())),*]};
     }
-    let found = sizes!(
+    let layouts = sizes!(
         HelloRequest,
         HelloResponse,
         Topic,
@@ -45,7 +45,7 @@ fn sizes_and_alignments_are_frozen() {
         Listed
     );
     assert_eq!(
-        found,
+        layouts,
         [
             (24, 4),
             (72, 4),
@@ -95,13 +95,13 @@ fn every_flipped_bit_of_header_and_meta_is_found() {
 #[test]
 fn lengths_beyond_the_limits_are_refused_by_the_header_alone() {
     let frame = produce_frame();
-    for (at, claimed) in [
+    for (index, claimed) in [
         (16, META_BYTES_MAX + 1),
         (20, u32::MAX),
         (24, (1 << 20) + 1),
     ] {
         let mut bad = frame[..HEADER_BYTES].to_vec();
-        bad[at..at + 4].copy_from_slice(&claimed.to_le_bytes());
+        bad[index..index + 4].copy_from_slice(&claimed.to_le_bytes());
         assert_eq!(
             Header::parse(&bad, LIMITS).unwrap_err().kind,
             ErrorKind::Length
@@ -109,15 +109,14 @@ fn lengths_beyond_the_limits_are_refused_by_the_header_alone() {
     }
     let kind = |bytes: &[u8]| Header::parse(bytes, LIMITS).unwrap_err().kind;
     assert_eq!(kind(&frame[..31]), ErrorKind::Truncated);
-    for (at, byte) in [(0, 0), (2, 2), (3, 4)] {
+    for (index, byte) in [(0, 0), (2, 2), (3, 4)] {
         let mut bad = frame.clone();
-        bad[at] = byte;
+        bad[index] = byte;
         assert_eq!(kind(&bad), ErrorKind::Version);
     }
 }
 
-/// Archives whose checksum is right and whose content is anything: validated or refused, and what
-/// is validated may be walked to its end.
+/// A random archive with a correct checksum is either rejected, or safe to traverse completely.
 #[test]
 fn an_archive_of_garbage_is_refused_or_harmless() {
     let mut random = Random::new(11);
@@ -129,27 +128,27 @@ fn an_archive_of_garbage_is_refused_or_harmless() {
     for _ in 0..200_000 {
         let mut bad = meta.to_vec();
         for _ in 0..=random.below(4) {
-            let at = random.below(bad.len() as u64) as usize;
-            bad[at] = random.next_u64() as u8;
+            let index = random.below(bad.len() as u64) as usize;
+            bad[index] = random.next_u64() as u8;
         }
         let root = if random.chance(100) {
             random.below(bad.len() as u64 + 1) as u32
         } else {
             header.root
         };
-        let sealed = Header::seal(0, (6, 1), 7, (&bad, root), 0);
+        let sealed = Header::seal(0, Api::Produce.number(), 1, 7, &bad, root, 0);
         let sealed = Header::parse(&sealed, LIMITS).unwrap();
-        let whole = [&[0; HEADER_BYTES][..], &bad].concat();
-        let meta = Meta::of(sealed, &whole).unwrap();
+        let mutant = [&[0; HEADER_BYTES][..], &bad].concat();
+        let meta = Meta::of(sealed, &mutant).unwrap();
         match meta.read::<ProduceRequest>() {
             Ok(request) => {
                 read += 1;
                 assert!(request.parts.len() * size_of::<ArchivedProducePart>() <= bad.len());
-                let places = request.parts.iter().map(|part| Place {
+                let ranges = request.parts.iter().map(|part| Place {
                     position: part.position.to_native(),
                     bytes: part.bytes.to_native(),
                 });
-                let _ = check_places(places, 10);
+                let _ = check_places(ranges, 10);
             }
             Err(error) => {
                 refused += 1;

@@ -1,25 +1,27 @@
-//! Where in a payload the batches of a part lie.
+//! The location of each partition's batches in a frame's payload.
 
 use super::header::error;
 use crate::{Error, ErrorKind};
 
-/// A range of a payload, in bytes.
+/// A range of bytes in a frame's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct Place/*>PayloadRange*/ {
+    /// The start, counted from the beginning of the payload.
     pub position: u32,
+    /// The length of the range.
     pub bytes: u32,
 }
 
-/// Ranges lie in the payload, ascend, and do not overlap.
+/// Checks that the ranges lie within the payload, ascend, and do not overlap.
 ///
 /// # Errors
 /// `Length` if one does not.
-pub fn check_places(places: impl Iterator<Item = Place>, payload_bytes: u32) -> Result<(), Error> {
-    let mut before = 0;
-    for place in places {
-        let end = place.position.checked_add(place.bytes);
-        let end = end.filter(|end| *end <= payload_bytes && place.position >= before);
-        before = end.ok_or(error(ErrorKind::Length))?;
+pub fn check_places/*>check_payload_ranges*/(ranges: impl Iterator<Item = Place>, payload_bytes: u32) -> Result<(), Error> {
+    let mut previous_end = 0;
+    for range in ranges {
+        let end = range.position.checked_add(range.bytes);
+        let end = end.filter(|end| *end <= payload_bytes && range.position >= previous_end);
+        previous_end = end.ok_or(error(ErrorKind::Length))?;
     }
     Ok(())
 }
@@ -28,16 +30,16 @@ pub fn check_places(places: impl Iterator<Item = Place>, payload_bytes: u32) -> 
 mod tests {
     use super::*;
 
-    fn check(places: &[(u32, u32)], payload_bytes: u32, expected: bool) {
-        let places = places.iter().map(|(position, bytes)| Place {
+    fn check(ranges: &[(u32, u32)], payload_bytes: u32, expected: bool) {
+        let ranges = ranges.iter().map(|(position, bytes)| Place {
             position: *position,
             bytes: *bytes,
         });
-        assert_eq!(check_places(places, payload_bytes).is_ok(), expected);
+        assert_eq!(check_places(ranges, payload_bytes).is_ok(), expected);
     }
 
     #[test]
-    fn places_ascend_and_lie_inside() {
+    fn places_ascend_and_lie_inside/*>ranges_ascend_and_lie_inside*/() {
         check(&[], 0, true);
         check(&[(0, 4), (4, 0), (4, 6)], 10, true);
         check(&[(0, 4), (3, 2)], 10, false);

@@ -25,28 +25,33 @@ messages! {
     ProduceResponse: Produce FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
 }
 
+/// The producer id and epoch under which a transaction runs.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Debug)]
-pub struct Producer {
+pub struct Producer/*>TxnProducer*/ {
     pub id: i64,
     pub epoch: i16,
 }
 
-/// Aborts the id's open transaction, and fences its earlier producers.
+/// Takes over a transactional id: aborts its open transaction, and fences its earlier producers.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct InitTransactionsRequest {
     pub transactional_id: String,
+    /// The time after which the coordinator aborts an open transaction.
     pub timeout_ms: u32,
-    /// Of a producer that goes on (KIP-360). It is refused if another one has taken the id.
+    /// The id and epoch of a producer that wants to continue (KIP-360). It is refused if another
+    /// producer has taken the transactional id.
     pub current: Option<Producer>,
 }
 
+/// The producer id and epoch for the first transaction.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct InitTransactionsResponse {
     pub error: i16,
     pub producer: Producer,
 }
 
-/// Version 3 of Produce: version 2 for batches in a transaction. Other producers stay with version 2.
+/// Appends batches as part of a transaction. This is version 3 of Produce, and other producers keep
+/// using version 2.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceRequest {
     pub transactional_id: String,
@@ -55,13 +60,13 @@ pub struct ProduceRequest {
     pub parts: Vec<v1::ProducePart>,
 }
 
-/// As in version 2.
+/// The result of each batch in request order, as in version 2.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceResponse {
     pub parts: Vec<v2::Produced>,
 }
 
-/// For the group's coordinator.
+/// Adds a group's offsets to a transaction. It is sent to the group's coordinator.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct TxnOffsetCommitRequest {
     pub transactional_id: String,
@@ -69,22 +74,25 @@ pub struct TxnOffsetCommitRequest {
     pub offsets: OffsetCommitRequest,
 }
 
+/// The result of adding offsets to a transaction.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct TxnOffsetCommitResponse {
     pub offsets: OffsetCommitResponse,
 }
 
+/// Commits or aborts a transaction.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct EndTransactionRequest {
     pub transactional_id: String,
     pub producer: Producer,
-    /// False aborts.
+    /// True to commit, false to abort.
     pub commit: bool,
 }
 
+/// The result of a commit or an abort.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct EndTransactionResponse {
     pub error: i16,
-    /// For the next transaction, whose sequence numbers start at 0.
+    /// The id and epoch for the next transaction, whose sequence numbers start at 0.
     pub producer: Producer,
 }

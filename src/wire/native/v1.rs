@@ -1,7 +1,7 @@
-//! Version 1 of every message. Frozen: a change is a new version beside it.
+//! Version 1 of the native messages. These types are frozen: a change needs a new version.
 //!
-//! Errors are Kafka's numbers, 0 is none; -1 stands for "none" in offsets, times and epochs, as in
-//! Kafka. Ids of topics are 16 bytes.
+//! Errors are Kafka's codes, with 0 for success. As in Kafka, -1 means "none" in offsets, times and
+//! epochs. Topics are identified by their 16-byte ids.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -36,41 +36,47 @@ messages! {
     DescribeTopicResponse: DescribeTopic FLAG_RESPONSE, |m| [m.error];
 }
 
+/// The versions of one API that the sender of a Hello supports, both inclusive.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Range {
+pub struct Range/*>ApiVersionRange*/ {
     pub api: u16,
     pub min: u16,
     pub max: u16,
 }
 
-/// The first request of a connection.
+/// Introduces the client, and offers its API versions. It is the first request of a connection.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct HelloRequest {
     /// The name that the client gives itself, for logs.
     pub client: String,
-    /// What it is built from, and its version.
+    /// The name and version of the client library.
     pub software: String,
     pub ranges: Vec<Range>,
 }
 
+/// A broker's identity, addresses and supported API versions.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct HelloResponse {
     pub error: i16,
-    /// In words; empty without an error.
+    /// A description of the error. Empty if there is none.
     pub message: String,
     pub node: i32,
+    /// The cluster id.
     pub cluster: [u8; 16],
     pub ranges: Vec<Range>,
-    /// The host that clients are told, and the port of each core of this node on it.
+    /// The node's advertised host.
     pub host: String,
+    /// The port of each core of the node.
     pub ports: Vec<u16>,
     /// The core that this connection has reached.
     pub core: u16,
+    /// The largest payload that the broker accepts in one frame.
     pub payload_bytes_max: u32,
-    /// As many topics as the frame takes; for others ask Metadata.
+    /// The metadata of as many topics as fit the frame. Others need a Metadata request.
     pub topics: Vec<Topic>,
 }
 
+/// A topic's id and partitions, or its error.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct Topic {
     pub name: String,
@@ -79,24 +85,28 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
 }
 
+/// A partition and its current leader.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct Partition {
     pub index: i32,
-    /// -1: nobody leads.
+    /// The leading node, or -1 if there is none.
     pub leader: i32,
+    /// The leader epoch.
     pub epoch: i32,
-    /// The core that owns it on the leader.
+    /// The core that owns the partition on the leading node.
     pub core: u16,
 }
 
+/// Requests the partitions and leaders of topics.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct MetadataRequest {
-    /// None: all.
+    /// The names of the topics, or `None` for all.
     pub topics: Option<Vec<String>>,
-    /// Create what is not there, if the broker does so for Kafka's clients, too.
+    /// Whether to create missing topics, if the broker also does so for Kafka's clients.
     pub create: bool,
 }
 
+/// The partitions and leaders of the requested topics.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct MetadataResponse {
     pub error: i16,
@@ -104,47 +114,54 @@ pub struct MetadataResponse {
     pub topics: Vec<Topic>,
 }
 
+/// A setting of a topic to create.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct Config {
     pub name: String,
     pub value: String,
 }
 
+/// Creates one topic.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct CreateTopicRequest {
     pub name: String,
-    /// -1: the broker's default.
+    /// The number of partitions, or -1 for the broker's default.
     pub partitions: i32,
+    /// The replication factor, or -1 for the broker's default.
     pub replicas: i16,
     pub configs: Vec<Config>,
-    /// Say what would come of it, and change nothing.
+    /// Whether to only validate the request, and create nothing.
     pub dry: bool,
 }
 
+/// The result of creating a topic.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct CreateTopicResponse {
     pub error: i16,
     pub message: String,
 }
 
+/// Deletes one topic and its records.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct DeleteTopicRequest {
     pub name: String,
 }
 
+/// The result of deleting a topic.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct DeleteTopicResponse {
     pub error: i16,
     pub message: String,
 }
 
-/// A new producer's id.
+/// Requests a new producer id for an idempotent producer.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct InitProducerRequest {
-    /// Always 0.
+    /// Unused, and always 0.
     pub flags: u32,
 }
 
+/// A new producer id, with its first epoch.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct InitProducerResponse {
     pub error: i16,
@@ -152,155 +169,178 @@ pub struct InitProducerResponse {
     pub epoch: i16,
 }
 
+/// Appends the record batches in the frame's payload to their partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceRequest {
-    /// -1: `min.insync.replicas` must be in sync; 1: committed.
+    /// The condition for success: 1 once committed, -1 if also `min.insync.replicas` are in sync.
     pub acks: i16,
     pub timeout_ms: u32,
     pub parts: Vec<ProducePart>,
 }
 
-/// One record batch of Kafka's format 2, in the payload.
+/// The destination of one record batch of Kafka's format 2, and its range in the payload.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProducePart {
     pub topic: [u8; 16],
     pub partition: i32,
+    /// The start of the batch in the payload.
     pub position: u32,
+    /// The length of the batch.
     pub bytes: u32,
 }
 
-/// In the order of the request.
+/// The result of each batch, in request order.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceResponse {
     pub parts: Vec<Produced>,
 }
 
+/// The result of appending one batch.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Produced {
+pub struct Produced/*>ProducedPart*/ {
     pub error: i16,
-    /// Of the first record.
+    /// The offset of the batch's first record.
     pub base_offset: i64,
 }
 
+/// Reads batches from partitions, and waits up to `wait_max_ms` for `bytes_min` of them.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchRequest {
     pub wait_max_ms: u32,
     pub bytes_min: u32,
-    /// The first batch comes even above it.
+    /// The limit of the response's payload. The first batch is sent even if it is larger.
     pub bytes_max: u32,
     pub parts: Vec<FetchPart>,
 }
 
+/// One partition to read, with its start offset and its size limit.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchPart {
     pub topic: [u8; 16],
     pub partition: i32,
-    /// The leader epoch that the client knows; -1 is not checked.
+    /// The leader epoch that the client expects, or -1 to skip the check.
     pub epoch: i32,
     pub offset: i64,
     pub bytes_max: u32,
 }
 
-/// In the order of the request. Whole batches, back to back, in the payload.
+/// The result of each partition, in request order. The payload holds complete batches, back to
+/// back.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchResponse {
     pub parts: Vec<Fetched>,
 }
 
+/// One partition's offsets, and the range of its batches in the payload.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Fetched {
+pub struct Fetched/*>FetchedPart*/ {
     pub error: i16,
     pub high_watermark: i64,
     pub log_start: i64,
+    /// The start of the partition's batches in the payload.
     pub position: u32,
+    /// The total length of the partition's batches.
     pub bytes: u32,
 }
 
-/// Batches are sent as they come, for as long as there is credit.
+/// Starts a subscription, in which the broker pushes batches as they arrive, while there is credit.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeRequest {
     /// Payload bytes that may be sent before more credit is given. A batch is sent while any credit
     /// is left, so it may be overdrawn by one batch.
     pub credit_bytes: u64,
-    /// Of one frame.
+    /// The limit of one frame's payload.
     pub bytes_max: u32,
     pub parts: Vec<FetchPart>,
 }
 
-/// Parts that have something; each names its place in the request. After an error a part sends
-/// nothing more.
+/// One frame of a subscription, with the partitions that have batches or an error. After an error,
+/// a partition sends nothing more.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeResponse {
     pub error: i16,
     pub parts: Vec<Sent>,
 }
 
+/// One partition's entry in a subscription's frame.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Sent {
+pub struct Sent/*>PushedPart*/ {
+    /// The partition's index in the Subscribe request.
     pub part: u32,
     pub fetched: Fetched,
 }
 
+/// Allows a subscription to send more payload bytes.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct CreditRequest {
     /// The correlation id of the subscription.
     pub subscription: u64,
+    /// The credit to add.
     pub bytes: u64,
 }
 
+/// Ends a subscription or a metadata watch.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct UnsubscribeRequest {
+    /// The correlation id of the subscription.
     pub subscription: u64,
 }
 
+/// Looks up offsets of partitions by timestamp.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsRequest {
     pub parts: Vec<ListPart>,
 }
 
+/// One partition, and the timestamp to look up in it.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct ListPart {
+pub struct ListPart/*>ListOffsetsPart*/ {
     pub topic: [u8; 16],
     pub partition: i32,
+    /// The leader epoch that the client expects, or -1 to skip the check.
     pub epoch: i32,
     /// A time in ms, or as in Kafka: -1 the latest, -2 the earliest, -3 the largest timestamp.
     pub time: i64,
 }
 
+/// The result of each lookup, in request order.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsResponse {
     pub parts: Vec<Listed>,
 }
 
+/// The offset that ListOffsets found in one partition, with its timestamp and leader epoch.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Listed {
+pub struct Listed/*>ListedPart*/ {
     pub error: i16,
     pub offset: i64,
     pub time: i64,
     pub epoch: i32,
 }
 
+/// Requests a topic's settings and replication factor.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct DescribeTopicRequest {
     pub name: String,
 }
 
+/// A topic's replication factor and effective settings.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct DescribeTopicResponse {
     pub error: i16,
     pub message: String,
-    /// Copies of each partition; of the one that has the fewest, if they differ.
+    /// The number of replicas per partition. If partitions differ, it is the lowest.
     pub replicas: i16,
-    /// Every setting, whether the topic has it of its own or not.
+    /// All settings, including those that are not set on the topic itself.
     pub configs: Vec<Described>,
 }
 
-/// A setting as it holds.
+/// One effective setting of a topic.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Described {
+pub struct Described/*>DescribedTopicConfig*/ {
     pub name: String,
     pub value: Option<String>,
-    /// Whose it is, by Kafka's numbers: 1 the topic's, 2 the broker's, 3 that of all brokers, 4 of
-    /// the broker's configuration file, 5 the default.
+    /// The value's source, by Kafka's numbers: 1 topic, 2 broker, 3 all brokers, 4 the broker's
+    /// configuration file, 5 default.
     pub source: i8,
 }

@@ -1,4 +1,4 @@
-//! What version 2 changes. Frozen, as [`super::v1`] is.
+//! The native messages that have a version 2. They are frozen, as [`super::v1`] is.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -24,90 +24,100 @@ messages! {
     ListOffsetsResponse: ListOffsets FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
 }
 
-/// Records of transactions are seen whatever becomes of them.
-pub const UNCOMMITTED: u8 = 0;
-/// Nothing of transactions that are open, and the aborted ones are named.
-pub const COMMITTED: u8 = 1;
+/// The isolation level that returns the records of transactions regardless of their outcome.
+pub const UNCOMMITTED/*>READ_UNCOMMITTED*/: u8 = 0;
+/// The isolation level that returns nothing of open transactions, and lists the aborted ones.
+pub const COMMITTED/*>READ_COMMITTED*/: u8 = 1;
 
 /// One step of a SASL login. It comes before the Hello of version 1, and does not replace it.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct LoginRequest {
-    /// The same at each step.
+    /// The SASL mechanism, which is the same in each step.
     pub mechanism: String,
-    /// It may hold a password: never log it.
+    /// The client's SASL token. It may contain a password, so never log it.
     pub token: Vec<u8>,
 }
 
+/// The broker's response to one step of a SASL login.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct LoginResponse {
     pub error: i16,
-    /// In words; empty without an error.
+    /// A description of the error. Empty if there is none.
     pub message: String,
+    /// The broker's SASL token.
     pub token: Vec<u8>,
-    /// With error 33: those that the listener accepts.
+    /// The mechanisms that the listener accepts, sent with `UNSUPPORTED_SASL_MECHANISM`.
     pub mechanisms: Vec<String>,
-    /// At the last step: the connection is closed after this time, unless the client has logged in again. 0 for never.
+    /// The session's lifetime, sent in the last step, or 0 if unlimited. The connection is closed
+    /// after it, unless the client has logged in again.
     pub lifetime_ms: u64,
 }
 
-/// Asks where partitions are led, and where the nodes listen.
+/// Requests the leaders of topics' partitions, and the addresses of all nodes.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct MetadataRequest {
-    /// None: all.
+    /// The names of the topics, or `None` for all.
     pub topics: Option<Vec<String>>,
-    /// As in version 1.
+    /// Whether to create missing topics, if the broker also does so for Kafka's clients.
     pub create: bool,
-    /// Makes it a subscription, which pushes changes until an Unsubscribe. It needs named topics, and creates none.
+    /// Whether the broker keeps pushing changes until an Unsubscribe. A watch must name its topics,
+    /// and creates none.
     pub watch: bool,
 }
 
 impl From<v1::MetadataRequest> for MetadataRequest {
-    fn from(before: v1::MetadataRequest) -> Self {
+    fn from(old: v1::MetadataRequest) -> Self {
         Self {
-            topics: before.topics,
-            create: before.create,
+            topics: old.topics,
+            create: old.create,
             watch: false,
         }
     }
 }
 
-/// The one answer, or a frame of a watch. A watch sends each topic whole at first, and then what has changed.
+/// The nodes and topics of a Metadata response, or of one frame of a watch. A watch first sends
+/// each topic completely, and then only changes.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct MetadataResponse {
     pub error: i16,
-    /// In words; empty without an error.
+    /// A description of the error. Empty if there is none.
     pub message: String,
     /// All nodes of the cluster. A watch leaves them out while none has changed.
     pub nodes: Vec<Node>,
     pub topics: Vec<Topic>,
 }
 
+/// A node's native address, and whether it is up.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct Node {
     pub id: i32,
-    /// The host that its native clients are told.
+    /// The host that the node advertises to native clients.
     pub host: String,
-    /// Of core 0; the other cores have the ports after it. 0 if the node has no native listener.
+    /// The port of core 0, which those of the other cores follow. 0 if the node has no native
+    /// listener.
     pub port: u16,
+    /// The number of cores.
     pub cores: u16,
-    /// False if the node that answers is sure of its own links, and knows of no node that reaches this one.
+    /// Whether the node is considered up. It is false if the responding node trusts its own links,
+    /// and no node is known to reach this one.
     pub is_up: bool,
 }
 
+/// A topic's id with all or some of its partitions, or its error.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct Topic {
     pub name: String,
     pub id: [u8; 16],
     pub error: i16,
-    /// Of two topics of one cluster, the one that was created later has the higher number. 0 with an error.
+    /// The topic's creation order within its cluster: higher if created later. 0 after an error.
     pub generation: u64,
-    /// How many partitions it has, whether `partitions` has all of them or not.
+    /// The total number of partitions, even if `partitions` lists only some.
     pub partition_count: u32,
-    /// Ascending.
+    /// The partitions in index order. A watch may send only those that have changed.
     pub partitions: Vec<v1::Partition>,
 }
 
-/// As in version 1.
+/// Appends the record batches in the frame's payload. The fields are those of version 1.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceRequest {
     pub acks: i16,
@@ -116,35 +126,37 @@ pub struct ProduceRequest {
 }
 
 impl From<v1::ProduceRequest> for ProduceRequest {
-    fn from(before: v1::ProduceRequest) -> Self {
+    fn from(old: v1::ProduceRequest) -> Self {
         Self {
-            acks: before.acks,
-            timeout_ms: before.timeout_ms,
-            parts: before.parts,
+            acks: old.acks,
+            timeout_ms: old.timeout_ms,
+            parts: old.parts,
         }
     }
 }
 
-/// Says where the log begins, and which time was stamped.
+/// The result of each batch, in request order. Version 2 adds the log start offset and the append
+/// time.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceResponse {
     pub parts: Vec<Produced>,
 }
 
+/// The result of appending one batch.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Produced {
+pub struct Produced/*>ProducedPart*/ {
     pub error: i16,
     pub base_offset: i64,
     pub log_start: i64,
-    /// -1 unless the topic stamps the time of the append.
+    /// The broker's timestamp if the topic uses the log append time, and otherwise -1.
     pub append_time: i64,
 }
 
 impl From<v1::Produced> for Produced {
-    fn from(before: v1::Produced) -> Self {
+    fn from(old: v1::Produced) -> Self {
         Self {
-            error: before.error,
-            base_offset: before.base_offset,
+            error: old.error,
+            base_offset: old.base_offset,
             log_start: -1,
             append_time: -1,
         }
@@ -152,160 +164,174 @@ impl From<v1::Produced> for Produced {
 }
 
 impl From<v1::ProduceResponse> for ProduceResponse {
-    fn from(before: v1::ProduceResponse) -> Self {
+    fn from(old: v1::ProduceResponse) -> Self {
         Self {
-            parts: before.parts.into_iter().map(Produced::from).collect(),
+            parts: old.parts.into_iter().map(Produced::from).collect(),
         }
     }
 }
 
-/// Says what of transactions is wanted.
+/// Reads batches from partitions. Version 2 adds the isolation level.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchRequest {
     pub wait_max_ms: u32,
     pub bytes_min: u32,
     pub bytes_max: u32,
-    /// [`UNCOMMITTED`] or [`COMMITTED`].
+    /// The isolation level: [`UNCOMMITTED`] or [`COMMITTED`].
     pub isolation: u8,
     pub parts: Vec<v1::FetchPart>,
 }
 
 impl From<v1::FetchRequest> for FetchRequest {
-    fn from(before: v1::FetchRequest) -> Self {
+    fn from(old: v1::FetchRequest) -> Self {
         Self {
-            wait_max_ms: before.wait_max_ms,
-            bytes_min: before.bytes_min,
-            bytes_max: before.bytes_max,
+            wait_max_ms: old.wait_max_ms,
+            bytes_min: old.bytes_min,
+            bytes_max: old.bytes_max,
             isolation: UNCOMMITTED,
-            parts: before.parts,
+            parts: old.parts,
         }
     }
 }
 
+/// The result of each partition, in request order. The payload holds the batches.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchResponse {
     pub parts: Vec<Fetched>,
 }
 
 impl From<v1::FetchResponse> for FetchResponse {
-    fn from(before: v1::FetchResponse) -> Self {
+    fn from(old: v1::FetchResponse) -> Self {
         Self {
-            parts: before.parts.into_iter().map(Fetched::from).collect(),
+            parts: old.parts.into_iter().map(Fetched::from).collect(),
         }
     }
 }
 
+/// One partition's offsets and aborted transactions, and the range of its batches in the payload.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Fetched {
+pub struct Fetched/*>FetchedPart*/ {
     pub error: i16,
     pub high_watermark: i64,
-    /// Where readers of committed transactions stop (exclusive); -1 is not told.
+    /// The last stable offset, before which readers of committed records stop, or -1 if not
+    /// reported.
     pub last_stable: i64,
     pub log_start: i64,
+    /// The start of the partition's batches in the payload.
     pub position: u32,
+    /// The total length of the partition's batches.
     pub bytes: u32,
-    /// With [`COMMITTED`]: the aborted transactions that reach into these batches.
+    /// The aborted transactions that overlap these batches. Only sent with [`COMMITTED`].
     pub aborted: Vec<Aborted>,
 }
 
-/// Records of this producer from `first` on, up to its next marker, are aborted.
+/// An aborted transaction: a producer's records from offset `first` up to its next marker.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Aborted {
+pub struct Aborted/*>AbortedTxn*/ {
+    /// The producer id.
     pub producer: i64,
+    /// The first offset of the transaction.
     pub first: i64,
 }
 
 impl From<v1::Fetched> for Fetched {
-    fn from(before: v1::Fetched) -> Self {
+    fn from(old: v1::Fetched) -> Self {
         Self {
-            error: before.error,
-            high_watermark: before.high_watermark,
+            error: old.error,
+            high_watermark: old.high_watermark,
             last_stable: -1,
-            log_start: before.log_start,
-            position: before.position,
-            bytes: before.bytes,
+            log_start: old.log_start,
+            position: old.position,
+            bytes: old.bytes,
             aborted: Vec::new(),
         }
     }
 }
 
+/// Starts a subscription, in which the broker pushes batches. Version 2 adds the isolation level.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeRequest {
+    /// The payload bytes that the broker may send before it gets more credit.
     pub credit_bytes: u64,
+    /// The limit of one frame's payload.
     pub bytes_max: u32,
-    /// [`UNCOMMITTED`] or [`COMMITTED`].
+    /// The isolation level: [`UNCOMMITTED`] or [`COMMITTED`].
     pub isolation: u8,
     pub parts: Vec<v1::FetchPart>,
 }
 
 impl From<v1::SubscribeRequest> for SubscribeRequest {
-    fn from(before: v1::SubscribeRequest) -> Self {
+    fn from(old: v1::SubscribeRequest) -> Self {
         Self {
-            credit_bytes: before.credit_bytes,
-            bytes_max: before.bytes_max,
+            credit_bytes: old.credit_bytes,
+            bytes_max: old.bytes_max,
             isolation: UNCOMMITTED,
-            parts: before.parts,
+            parts: old.parts,
         }
     }
 }
 
+/// One frame of a subscription, with the partitions that have batches or an error.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeResponse {
     pub error: i16,
     pub parts: Vec<Sent>,
 }
 
+/// One partition's entry in a subscription's frame.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Sent {
+pub struct Sent/*>PushedPart*/ {
+    /// The partition's index in the Subscribe request.
     pub part: u32,
     pub fetched: Fetched,
 }
 
 impl From<v1::Sent> for Sent {
-    fn from(before: v1::Sent) -> Self {
+    fn from(old: v1::Sent) -> Self {
         Self {
-            part: before.part,
-            fetched: before.fetched.into(),
+            part: old.part,
+            fetched: old.fetched.into(),
         }
     }
 }
 
 impl From<v1::SubscribeResponse> for SubscribeResponse {
-    fn from(before: v1::SubscribeResponse) -> Self {
+    fn from(old: v1::SubscribeResponse) -> Self {
         Self {
-            error: before.error,
-            parts: before.parts.into_iter().map(Sent::from).collect(),
+            error: old.error,
+            parts: old.parts.into_iter().map(Sent::from).collect(),
         }
     }
 }
 
-/// The latest offset is that of the isolation.
+/// Looks up offsets by timestamp. Version 2 adds the isolation level, which determines the latest
+/// offset.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsRequest {
-    /// [`UNCOMMITTED`] or [`COMMITTED`].
+    /// The isolation level: [`UNCOMMITTED`] or [`COMMITTED`].
     pub isolation: u8,
     pub parts: Vec<v1::ListPart>,
 }
 
 impl From<v1::ListOffsetsRequest> for ListOffsetsRequest {
-    fn from(before: v1::ListOffsetsRequest) -> Self {
+    fn from(old: v1::ListOffsetsRequest) -> Self {
         Self {
             isolation: UNCOMMITTED,
-            parts: before.parts,
+            parts: old.parts,
         }
     }
 }
 
-/// As in version 1.
+/// The result of each lookup in request order, as in version 1.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsResponse {
     pub parts: Vec<v1::Listed>,
 }
 
 impl From<v1::ListOffsetsResponse> for ListOffsetsResponse {
-    fn from(before: v1::ListOffsetsResponse) -> Self {
+    fn from(old: v1::ListOffsetsResponse) -> Self {
         Self {
-            parts: before.parts,
+            parts: old.parts,
         }
     }
 }

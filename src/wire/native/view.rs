@@ -1,4 +1,4 @@
-//! The archive of a frame, read where it lies.
+//! Reads the archive of a received frame in place.
 
 use rkyv::Portable;
 use rkyv::api::high::HighValidator;
@@ -10,24 +10,26 @@ use super::frame::Message;
 use super::header::{ALIGN, HEADER_BYTES, Header, error};
 use crate::{Error, ErrorKind};
 
-/// Header and archive of a frame that lies in one piece, with a checksum that matches. Nothing is
-/// copied where the frame is aligned, as allocators give it.
-pub struct View<'f> {
+/// The header and the archive of a contiguous frame, with a verified checksum. The archive is
+/// borrowed if the frame is aligned, as allocators return it, and otherwise copied.
+pub struct View/*>FrameView*/<'f> {
     header: Header,
     meta: Place<'f>,
 }
 
-enum Place<'f> {
-    Here(&'f [u8]),
+/// An aligned archive: borrowed from its frame, or copied out of a misaligned one.
+enum Place/*>ArchiveBytes*/<'f> {
+    Here/*>Borrowed*/(&'f [u8]),
     Copied(AlignedVec),
 }
 
 impl<'f> View<'f> {
-    /// From the bytes of a frame, header included.
+    /// Verifies the checksum of `frame`, which starts with its header, and borrows the archive if
+    /// it is aligned.
     ///
     /// # Errors
     /// `Truncated`, `Length` or `Checksum`.
-    pub fn of(header: Header, frame: &'f [u8]) -> Result<Self, Error> {
+    pub fn of/*>from_frame*/(header: Header, frame: &'f [u8]) -> Result<Self, Error> {
         let end = HEADER_BYTES + header.meta_bytes as usize;
         let meta = frame
             .get(HEADER_BYTES..end)
@@ -48,11 +50,11 @@ impl<'f> View<'f> {
         &self.header
     }
 
-    /// The message, validated and read in place.
+    /// Validates the archive as message `M`, and returns it without deserialising. The caller
+    /// selects `M` by the header's API, version and response flag.
     ///
     /// # Errors
-    /// `Archive` if these bytes are no such message. Which message they should be, the caller has
-    /// from the header: api, version and whether it is a response.
+    /// `Archive` if the bytes are not a valid `M`.
     pub fn read<M>(&self) -> Result<&M::Archived, Error>
     where
         M: Message,
@@ -76,7 +78,7 @@ mod tests {
     use crate::native::v1::{CreditRequest, MetadataRequest};
     use crate::native::{Limits, META_BYTES_MAX, encode};
 
-    /// A frame at every distance from an aligned place is read the same.
+    /// A frame is decoded the same at every misalignment.
     #[test]
     fn where_a_frame_lies_does_not_matter() {
         let topics = Some(vec!["a-topic-of-some-length".to_owned(), "b".to_owned()]);
@@ -90,10 +92,10 @@ mod tests {
             payload_bytes_max: 0,
         };
         for shift in 0..ALIGN {
-            let mut place = AlignedVec::<ALIGN>::new();
-            place.resize(shift, 0);
-            place.extend_from_slice(&frame);
-            let frame = &place[shift..];
+            let mut buffer = AlignedVec::<ALIGN>::new();
+            buffer.resize(shift, 0);
+            buffer.extend_from_slice(&frame);
+            let frame = &buffer[shift..];
             let header = Header::parse(frame, limits).unwrap();
             let view = View::of(header, frame).unwrap();
             assert_eq!(matches!(view.meta, Place::Here(_)), shift == 0);

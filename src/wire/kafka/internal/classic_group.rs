@@ -1,4 +1,4 @@
-//! What a classic group and any group's offsets leave in `__consumer_offsets`.
+//! The records in `__consumer_offsets` for committed offsets and for classic groups.
 
 use super::stored::{key, value};
 use crate::kafka::Array;
@@ -7,6 +7,7 @@ use corelog_base::TopicId;
 key! {
     1 or 0;
 
+    /// The key of a group's committed offset in one partition.
     OffsetCommitKey<'a> {
         group: &'a str [0],
         topic: &'a str [0],
@@ -17,23 +18,25 @@ key! {
 value! {
     0..=4, flexible 4;
 
-    /// Kafka 4.2 writes version 4, or 1 if the offset has its own expiry. That one has no room for the
-    /// topic's id, so corelog writes version 4 always, and the expiry into a tag of its own.
+    /// A committed offset.
+    ///
+    /// Kafka 4.2 writes version 4, or version 1 if the offset has its own expiry. Version 1 has no
+    /// topic id, so corelog always writes version 4, with the expiry in a tag of its own.
     OffsetCommitValue<'a> {
         offset: i64 [0..],
-        /// -1 is unknown.
+        /// The leader epoch of the last consumed record, or -1 if unknown.
         leader_epoch: i32 [3..] = -1,
         metadata: &'a str [0..],
         commit_timestamp: i64 [0..],
-        /// In ms; -1 if the offset lives as long as its group.
+        /// The time in ms at which the offset expires, or -1 if it lives as long as its group.
         expire_timestamp: i64 [1] = -1,
         @tagged {
             0: topic_id: TopicId [4..],
-            /// As `expire_timestamp`.
+            /// corelog's equivalent of `expire_timestamp` in version 4.
             10_000: expires: i64 [4..] = -1,
-            /// The generation of the topic's role at the commit; -1 below feature level 7.
+            /// The generation of the topic's mirror role at the commit; -1 below feature level 7.
             10_001: role_generation: i32 [4..] = -1,
-            /// The mirror has committed it, and not a client.
+            /// Whether the mirror process committed the offset, rather than a client.
             10_002: is_mirrored: bool [4..],
         }
     }
@@ -50,14 +53,14 @@ key! {
 value! {
     0..=4, flexible 4;
 
-    /// Kafka 4.2 writes version 3.
+    /// The state and the members of a classic group. Kafka 4.2 writes version 3.
     GroupMetadataValue<'a> {
         protocol_type: &'a str [0..],
         generation: i32 [0..],
-        /// Null, as is the leader, in a group that is empty.
+        /// The chosen protocol. It is null in an empty group, as is the leader.
         protocol: Option<&'a str> [0..] nullable [0..],
         leader: Option<&'a str> [0..] nullable [0..],
-        /// In ms, since when the group is in its state; -1 is unknown.
+        /// The time in ms at which the group entered its state, or -1 if unknown.
         current_state_timestamp: i64 [2..] = -1,
         members: Array<'a, GroupMetadataMember<'a>> [0..],
     }
@@ -67,8 +70,9 @@ value! {
         group_instance_id: Option<&'a str> [3..] nullable [3..],
         client_id: &'a str [0..],
         client_host: &'a str [0..],
-        /// In ms, as the session timeout; -1 is that.
+        /// The rebalance timeout in ms, or -1 to use the session timeout.
         rebalance_timeout: i32 [1..] = -1,
+        /// The session timeout in ms.
         session_timeout: i32 [0..],
         subscription: &'a [u8] [0..],
         assignment: &'a [u8] [0..],

@@ -1,4 +1,4 @@
-//! What a group of KIP-848 leaves in `__consumer_offsets`.
+//! The records in `__consumer_offsets` for consumer groups of KIP-848.
 
 use super::stored::{key, value};
 use crate::kafka::Array;
@@ -16,10 +16,11 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// A consumer group's epoch.
     ConsumerGroupMetadataValue {
         epoch: i32 [0..],
         @tagged {
-            /// Of the topics that are subscribed to; 0 before the first.
+            /// The hash of the subscribed topics' metadata, or 0 before it is first computed.
             0: metadata_hash: i64 [0..],
         }
     }
@@ -36,7 +37,8 @@ key! {
 value! {
     0..=0, flexible 0;
 
-    /// Kafka before 4.1; later ones keep a hash with the group.
+    /// The metadata of a group's subscribed topics, as Kafka stored it before 4.1. Later versions
+    /// store only a hash.
     ConsumerGroupPartitionMetadataValue<'a> {
         topics: Array<'a, ConsumerGroupTopicMetadata<'a>> [0..],
     }
@@ -66,6 +68,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// A member's identity and subscription.
     ConsumerGroupMemberMetadataValue<'a> {
         instance_id: Option<&'a str> [0..] nullable [0..],
         rack_id: Option<&'a str> [0..] nullable [0..],
@@ -76,7 +79,7 @@ value! {
         rebalance_timeout_ms: i32 [0..] = -1,
         server_assignor: Option<&'a str> [0..] nullable [0..],
         @tagged {
-            /// Of a member that speaks the classic protocol.
+            /// The additional state of a member that uses the classic protocol.
             0: classic_member_metadata: Option<ClassicMemberMetadata<'a>> [0..] nullable [0..],
         }
     }
@@ -103,6 +106,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The group epoch for which the target assignment was computed.
     ConsumerGroupTargetAssignmentMetadataValue {
         assignment_epoch: i32 [0..],
     }
@@ -120,6 +124,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The partitions that one member should eventually own.
     ConsumerGroupTargetAssignmentMemberValue<'a> {
         topic_partitions: Array<'a, MemberTopicPartitions<'a>> [0..],
     }
@@ -142,21 +147,24 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The partitions that one member owns now, and its progress towards the target assignment.
     ConsumerGroupCurrentMemberAssignmentValue<'a> {
         member_epoch: i32 [0..],
         previous_member_epoch: i32 [0..],
-        /// 0 stable, 1 has partitions to revoke, 2 waits for partitions to be free.
+        /// The reconciliation state: 0 stable, 1 has partitions to revoke, 2 waits for other
+        /// members to release partitions.
         state: i8 [0..],
         assigned_partitions: Array<'a, HeldTopicPartitions<'a>> [0..],
         partitions_pending_revocation: Array<'a, HeldTopicPartitions<'a>> [0..],
     }
 
-    /// Partitions that a member has.
+    /// The partitions of one topic that a member owns.
     HeldTopicPartitions<'a> {
         topic_id: TopicId [0..],
         partitions: Array<'a, i32> [0..],
         @tagged {
-            /// Since which epoch the member has each partition (KIP-1251); Kafka before 4.3 writes none.
+            /// The epoch at which each partition was assigned (KIP-1251). Kafka before 4.3 writes
+            /// none.
             0: assignment_epochs: Option<Array<'a, i32>> [0..] nullable [0..]
                 = Some(Array::default()),
         }
@@ -175,11 +183,12 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The topics that matched a subscription's regular expression.
     ConsumerGroupRegularExpressionValue<'a> {
         topics: Array<'a, &'a str> [0..],
-        /// Of the broker's metadata, by which the topics were found.
+        /// The version of the cluster metadata against which the expression was resolved.
         version: i64 [0..],
-        /// In ms, of when they were found.
+        /// The time in ms at which the expression was resolved.
         timestamp: i64 [0..],
     }
 }

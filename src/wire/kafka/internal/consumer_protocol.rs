@@ -1,6 +1,8 @@
-//! What consumers of a classic group say to each other, in the opaque bytes of JoinGroup and
-//! SyncGroup. The broker reads it when it migrates a group. Bytes of a newer version are read as the
-//! newest one here, for newer ones only add. No bytes at all are an empty assignment.
+//! The consumer protocol, which members of a classic group embed in the opaque bytes of JoinGroup
+//! and SyncGroup.
+//!
+//! The broker decodes it when it migrates a group. A newer version is decoded as the newest known
+//! one, because versions only add fields. Empty bytes mean an empty assignment.
 
 use super::stored::value;
 use crate::kafka::Array;
@@ -9,12 +11,13 @@ use crate::kafka::api::NEVER;
 value! {
     0..=3, flexible NEVER, newer;
 
+    /// A classic consumer's subscription, as sent in JoinGroup.
     ConsumerProtocolSubscription<'a> {
         topics: Array<'a, &'a str> [0..],
-        /// The assignor's.
+        /// Opaque data of the client's assignor.
         user_data: Option<&'a [u8]> [0..] nullable [0..],
         owned_partitions: Array<'a, ConsumerProtocolPartitions<'a>> [1..],
-        /// -1 is unknown.
+        /// The member's last generation, or -1 if unknown.
         generation_id: i32 [2..] = -1,
         rack_id: Option<&'a str> [3..] nullable [3..],
     }
@@ -28,9 +31,10 @@ value! {
 value! {
     0..=3, flexible NEVER, newer;
 
+    /// A classic consumer's assignment, as sent in SyncGroup.
     ConsumerProtocolAssignment<'a> {
         assigned_partitions: Array<'a, ConsumerProtocolPartitions<'a>> [0..],
-        /// The assignor's.
+        /// Opaque data of the client's assignor.
         user_data: Option<&'a [u8]> [0..] nullable [0..],
     }
 }

@@ -1,4 +1,5 @@
-//! Mutations of the corpus, whose files are named by the type; a seed is labelled by its i16.
+//! Fuzzes the decoders of keys and values. The corpus has one file per type, and each seed is
+//! labelled with its `i16` prefix.
 
 use std::path::PathBuf;
 
@@ -12,15 +13,15 @@ use super::stored::{encode, with_stored};
 use super::*;
 
 fn corpus(name: &str) -> Vec<Seed> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("corpus");
-    read_corpus(&folder.join(format!("{name}.hex")))
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    read_corpus(&dir.join(format!("{name}.hex")))
 }
 
-fn random<'a, T: Stored<'a> + Arbitrary<'a>>(random: &mut Random, first: i16) -> T {
-    T::arbitrary(random, T::layout(first).expect("it is written so"))
+fn random<'a, T: Stored<'a> + Arbitrary<'a>>(random: &mut Random, prefix: i16) -> T {
+    T::arbitrary(random, T::layout(prefix).expect("the type supports this prefix"))
 }
 
-/// Reads bytes, walks all by writing them again, and reads that.
+/// Decodes the input, encodes the result to visit every field, and decodes that again.
 macro_rules! read_and_write {
     ($name:ident, $input:expr) => {
         let (decoded, usage) = measure(|| $name::decode($input));
@@ -29,27 +30,29 @@ macro_rules! read_and_write {
             "decoding borrows, whatever it is given"
         );
         if let Ok(value) = decoded {
-            let first = i16::from_be_bytes([$input[0], $input[1]]);
-            let known = $name::FIRST;
-            let written = encode(&value, first.clamp(*known.start(), *known.end()))
-                .expect("what was read can be said");
-            let again = $name::decode(&written).expect("what was written is read");
+            let prefix = i16::from_be_bytes([$input[0], $input[1]]);
+            let known = $name::PREFIXES;
+            let written = encode(&value, prefix.clamp(*known.start(), *known.end()))
+                .expect("a decoded message can be encoded");
+            let again = $name::decode(&written).expect("an encoded message can be decoded");
             assert_eq!(again, value);
         }
     };
 }
 
+/// Checks that each seed of a type survives a round trip, and proposes a seed for each prefix that
+/// has none.
 macro_rules! check_corpus {
     ($name:ident, $missing:ident) => {
         let seeds = corpus(stringify!($name));
         let mut random_numbers = Random::new(1);
-        for first in $name::FIRST {
-            let label = first.to_string();
+        for prefix in $name::PREFIXES {
+            let label = prefix.to_string();
             let mut seen = seeds.iter().filter(|seed| seed.label == label).peekable();
             if seen.peek().is_none() {
                 let candidates = (0..20).map(|_| {
-                    let value: $name = random(&mut random_numbers, first);
-                    encode(&value, first).expect("it can be said")
+                    let value: $name = random(&mut random_numbers, prefix);
+                    encode(&value, prefix).expect("the message can be encoded")
                 });
                 let bytes = candidates.filter(|b| b.len() < 400).max_by_key(Bytes::len);
                 let line = hex(&bytes.unwrap_or_default());
@@ -57,7 +60,7 @@ macro_rules! check_corpus {
             }
             for seed in seen {
                 let value = $name::decode(&seed.bytes).expect("it is a seed");
-                assert_eq!(encode(&value, first).expect("it can be said"), seed.bytes);
+                assert_eq!(encode(&value, prefix).expect("the message can be encoded"), seed.bytes);
             }
         }
     };
@@ -65,7 +68,7 @@ macro_rules! check_corpus {
 
 macro_rules! fuzz_all {
     ($($name:ident $(<$lt:lifetime>)?;)*) => {
-        /// Also the frozen form of every version: its seeds are read and written as they are.
+        /// The corpus also freezes the encoding: each seed must be encoded again byte for byte.
         #[test]
         fn corpus_has_every_version() {
             let mut missing = Vec::new();
@@ -89,21 +92,22 @@ macro_rules! fuzz_all {
 
 with_stored!(fuzz_all);
 
-/// The only ones that the `kafka-protocol` crate has; it leaves the i16 to its caller.
+/// Compares a type with that of the `kafka-protocol` crate, which has only the consumer protocol
+/// and leaves the prefix to its caller.
 macro_rules! compare {
     ($name:ident) => {
         use kafka_protocol::messages::$name as Theirs;
         use kafka_protocol::protocol::{Decodable, Encodable};
-        for (first, seed) in $name::FIRST.flat_map(|first| (0..60).map(move |seed| (first, seed))) {
-            let value: $name = random(&mut Random::new(seed), first);
-            let ours = encode(&value, first).expect("it can be said");
+        for (prefix, seed) in $name::PREFIXES.flat_map(|prefix| (0..60).map(move |seed| (prefix, seed))) {
+            let value: $name = random(&mut Random::new(seed), prefix);
+            let ours = encode(&value, prefix).expect("the message can be encoded");
             let mut unread = ours.slice(2..);
-            let read = Theirs::decode(&mut unread, first).expect("it is read");
+            let read = Theirs::decode(&mut unread, prefix).expect("it is read");
             assert!(unread.is_empty());
             let mut written = BytesMut::new();
-            read.encode(&mut written, first).expect("it is written");
-            assert_eq!(ours[2..], written, "{first} {seed}");
-            assert_eq!(fields(&value), fields(&read), "{first} {seed}");
+            read.encode(&mut written, prefix).expect("it is written");
+            assert_eq!(ours[2..], written, "{prefix} {seed}");
+            assert_eq!(fields(&value), fields(&read), "{prefix} {seed}");
             assert_eq!($name::decode(&ours), Ok(value));
         }
     };

@@ -1,4 +1,4 @@
-//! Bytes that Apache Kafka 4.2.0 writes of KIP-848's groups.
+//! Tests against the records that Apache Kafka 4.2.0 writes for consumer groups of KIP-848.
 
 use super::java_test::{ID, check};
 use super::*;
@@ -159,10 +159,10 @@ fn consumer_group_current_member_assignment() {
     );
 }
 
-/// As Kafka 4.3 and later write it.
+/// Kafka writes this tagged field from 4.3 on.
 #[test]
 fn consumer_group_assignment_epochs() {
-    let held = |epochs: Option<Vec<i32>>| ConsumerGroupCurrentMemberAssignmentValue {
+    let assignment = |epochs: Option<Vec<i32>>| ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: 1,
         assigned_partitions: vec![HeldTopicPartitions {
             topic_id: ID,
@@ -174,14 +174,14 @@ fn consumer_group_assignment_epochs() {
     };
     check(
         0,
-        &held(Some(vec![9])),
+        &assignment(Some(vec![9])),
         b"\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x02\x01\x01\x01\x01\x01\x01\x01\x01\
               \x02\x02\x02\x02\x02\x02\x02\x02\x02\x00\x00\x00\x05\x01\x00\x05\x02\x00\x00\x00\
               \x09\x01\x00",
     );
     check(
         0,
-        &held(None),
+        &assignment(None),
         b"\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x02\x01\x01\x01\x01\x01\x01\x01\x01\
               \x02\x02\x02\x02\x02\x02\x02\x02\x02\x00\x00\x00\x05\x01\x00\x01\x00\x01\x00",
     );

@@ -1,4 +1,4 @@
-//! Bytes that Apache Kafka 4.2.0 writes of share groups.
+//! Tests against the records that Apache Kafka 4.2.0 writes for share groups.
 
 use super::java_test::{ID, check};
 use super::*;

@@ -1,4 +1,4 @@
-//! Bytes that Apache Kafka 4.4.0 writes of Kafka Streams' own groups.
+//! Tests against the records that Apache Kafka 4.4.0 writes for streams groups.
 
 use super::java_test::check;
 use super::*;
@@ -99,7 +99,7 @@ fn streams_group_current_member_assignment() {
         member_id: "b",
     };
     check(22, &key, b"\x00\x16\x00\x01a\x00\x01b");
-    let held = |partition: i32, epochs: &[i32]| -> Array<'static, HeldStreamsTaskIds<'static>> {
+    let tasks = |partition: i32, epochs: &[i32]| -> Array<'static, HeldStreamsTaskIds<'static>> {
         let ids = HeldStreamsTaskIds {
             subtopology_id: "s",
             partitions: vec![partition].into(),
@@ -111,12 +111,12 @@ fn streams_group_current_member_assignment() {
         member_epoch: 1,
         previous_member_epoch: 2,
         state: 3,
-        active_tasks: held(4, &[14]),
-        standby_tasks: held(5, &[]),
-        warmup_tasks: held(6, &[]),
-        active_tasks_pending_revocation: held(7, &[17]),
-        standby_tasks_pending_revocation: held(8, &[]),
-        warmup_tasks_pending_revocation: held(9, &[]),
+        active_tasks: tasks(4, &[14]),
+        standby_tasks: tasks(5, &[]),
+        warmup_tasks: tasks(6, &[]),
+        active_tasks_pending_revocation: tasks(7, &[17]),
+        standby_tasks_pending_revocation: tasks(8, &[]),
+        warmup_tasks_pending_revocation: tasks(9, &[]),
     };
     check(
         0,

@@ -1,4 +1,4 @@
-//! Bytes that Apache Kafka 4.2.0 writes, with the i16 that its coordinators put in front.
+//! Tests against the records that Apache Kafka 4.2.0 writes, including their `i16` prefix.
 
 use std::fmt::Debug;
 
@@ -10,9 +10,10 @@ use crate::ErrorKind;
 
 pub(super) const ID: TopicId = TopicId([1, 1, 1, 1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 2, 2, 2]);
 
+/// Checks that `value` encodes to Java's bytes, and that these decode to `value`.
 #[track_caller]
-pub(super) fn check<'a, T: Stored<'a> + PartialEq + Debug>(first: i16, value: &T, java: &'a [u8]) {
-    assert_eq!(encode(value, first).expect("it can be said"), java);
+pub(super) fn check<'a, T: Stored<'a> + PartialEq + Debug>(prefix: i16, value: &T, java: &'a [u8]) {
+    assert_eq!(encode(value, prefix).expect("the message can be encoded"), java);
     assert_eq!(&decode::<T>(java).expect("Java wrote it"), value);
 }
 
@@ -199,12 +200,12 @@ fn keys_by_their_type() {
         partition: 3,
     };
     // Type 0 is what old brokers wrote, in the same layout.
-    for first in [0, 1] {
-        let bytes = [&[0, first][..], b"\x00\x01a\x00\x01b\x00\x00\x00\x03"].concat();
+    for prefix in [0, 1] {
+        let bytes = [&[0, prefix][..], b"\x00\x01a\x00\x01b\x00\x00\x00\x03"].concat();
         let read = OffsetsKey::decode(&bytes).expect("it is a key");
         assert_eq!(read, OffsetsKey::OffsetCommit(key.clone()));
     }
-    assert_eq!(key.encode().expect("it can be said")[..2], [0, 1]);
+    assert_eq!(key.encode().expect("the message can be encoded")[..2], [0, 1]);
     assert_eq!(
         OffsetsKey::decode(b"\x00\x02\x00\x01g"),
         Ok(OffsetsKey::GroupMetadata(GroupMetadataKey { group: "g" }))
@@ -235,10 +236,10 @@ fn versions() {
         value.encode(5).expect_err("it is refused").kind,
         ErrorKind::Version
     );
-    // What members say may be newer, and is read as far as it is known.
-    let said = b"\x00\x07\x00\x00\x00\x01\x00\x01t\xff\xff\xff\xff\x00\x00\x00\x00\
+    // A member may send a newer version, of which the known fields are decoded.
+    let version_7 = b"\x00\x07\x00\x00\x00\x01\x00\x01t\xff\xff\xff\xff\x00\x00\x00\x00\
         \x00\x00\x00\x05\xff\xff and more";
-    let subscription = ConsumerProtocolSubscription::decode(said).expect("it is read");
+    let subscription = ConsumerProtocolSubscription::decode(version_7).expect("it is read");
     assert_eq!(subscription.generation_id, 5);
     assert!(subscription.topics.iter().eq(["t"]));
     assert!(subscription.encode(7).is_err());

@@ -1,17 +1,18 @@
-//! The keys of a topic, as one type: what a reader of the topic looks at first.
+//! One enum per internal topic, for decoding a key of any record type.
 
 use super::*;
 use crate::Error;
 use crate::kafka::Decoder;
 
-/// The keys of a topic, as one type.
+/// Defines an enum of an internal topic's key types, with a decoder that selects by the key's
+/// prefix.
 macro_rules! keys {
     ($(#[$meta:meta])* $name:ident { $($kind:ident($key:ident),)* }) => {
         $(#[$meta])*
         #[derive(Clone, Debug, PartialEq)]
         pub enum $name<'a> {
             $($kind($key<'a>),)*
-            /// A type that is not known here; Kafka skips such records with a warning.
+            /// An unknown record type. Kafka skips such records with a warning.
             Unknown(i16),
         }
 
@@ -19,13 +20,13 @@ macro_rules! keys {
             /// Reads a key of any type.
             ///
             /// # Errors
-            /// `Truncated`, and what the fields refuse.
+            /// If the key is truncated, or a field is malformed.
             pub fn decode(bytes: &'a [u8]) -> Result<Self, Error> {
                 match Decoder::new(bytes).i16() {
-                    $(Ok(first) if $key::layout(first).is_some() => {
+                    $(Ok(prefix) if $key::layout(prefix).is_some() => {
                         $key::decode(bytes).map($name::$kind)
                     })*
-                    Ok(first) => Ok($name::Unknown(first)),
+                    Ok(prefix) => Ok($name::Unknown(prefix)),
                     Err(error) => Err(error.within(stringify!($name))),
                 }
             }

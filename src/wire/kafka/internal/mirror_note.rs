@@ -7,6 +7,7 @@ use super::stored::{key, value};
 key! {
     10_000;
 
+    /// The key of the mirror's note on a group's offset in one partition.
     MirrorNoteKey<'a> {
         group: &'a str [0],
         topic_id: TopicId [0],
@@ -17,8 +18,9 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The state that the mirror process keeps about a group's offset in one partition.
     MirrorNoteValue<'a> {
-        /// Brokers don't read it.
+        /// The note, which is opaque to brokers.
         note: &'a [u8] [0..],
     }
 }

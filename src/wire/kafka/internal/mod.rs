@@ -1,5 +1,5 @@
-//! Keys and values of the records in Kafka's internal topics, and what members of a group say to
-//! each other: tables as those of the messages, so that tools which read these topics work here.
+//! The keys and values of Kafka's internal topics, and the consumer protocol. They have Kafka's
+//! encoding, so that tools which read these topics work with corelog.
 //!
 //! | topic | keys |
 //! |---|---|
@@ -7,9 +7,9 @@
 //! | `__transaction_state` | [`TransactionLogKey`] |
 //! | `__share_group_state` | [`ShareStateKey`] |
 //!
-//! All begin with an i16. In a value it is the version. In a key it is the type of the record,
-//! which says what the value is; the layout of a type's key never changes. A record without a
-//! value says that what the key names is gone.
+//! Each begins with an `i16` prefix. In a value, the prefix is the version. In a key, it is the
+//! record type, which determines the value's type. The layout of a key never changes. A record
+//! without a value is a tombstone for its key.
 //!
 //! ```
 //! use corelog_wire::kafka::internal::{OffsetCommitKey, OffsetCommitValue, OffsetsKey};
@@ -17,7 +17,8 @@
 //! # fn main() -> Result<(), corelog_wire::Error> {
 //! let key = OffsetCommitKey { group: "g", topic: "t", partition: 3 };
 //! let value = OffsetCommitValue { offset: 70, ..Default::default() };
-//! let (key_bytes, value_bytes) = (key.encode()?, value.encode(3)?);
+//! let key_bytes = key.encode()?;
+//! let value_bytes = value.encode(3)?;
 //!
 //! match OffsetsKey::decode(&key_bytes)? {
 //!     OffsetsKey::OffsetCommit(read) => assert_eq!(read, key),

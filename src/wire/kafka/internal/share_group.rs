@@ -1,4 +1,4 @@
-//! What a share group (KIP-932) leaves in `__consumer_offsets`.
+//! The records in `__consumer_offsets` for share groups (KIP-932).
 
 use super::MemberTopicPartitions;
 use super::stored::{key, value};
@@ -17,6 +17,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// A share group member's identity and subscription.
     ShareGroupMemberMetadataValue<'a> {
         rack_id: Option<&'a str> [0..] nullable [0..],
         client_id: &'a str [0..],
@@ -36,6 +37,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// A share group's epoch, and the hash of its subscribed topics' metadata.
     ShareGroupMetadataValue {
         epoch: i32 [0..],
         metadata_hash: i64 [0..],
@@ -53,6 +55,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The group epoch for which the target assignment was computed.
     ShareGroupTargetAssignmentMetadataValue {
         assignment_epoch: i32 [0..],
     }
@@ -70,6 +73,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The partitions that one member should eventually read.
     ShareGroupTargetAssignmentMemberValue<'a> {
         topic_partitions: Array<'a, MemberTopicPartitions<'a>> [0..],
     }
@@ -87,10 +91,11 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The partitions that one member reads now.
     ShareGroupCurrentMemberAssignmentValue<'a> {
         member_epoch: i32 [0..],
         previous_member_epoch: i32 [0..],
-        /// As of a consumer group.
+        /// The reconciliation state, with the same values as in a consumer group.
         state: i8 [0..],
         assigned_partitions: Array<'a, MemberTopicPartitions<'a>> [0..],
     }
@@ -107,6 +112,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The partitions whose share state is being initialised, exists, or is being deleted.
     ShareGroupStatePartitionMetadataValue<'a> {
         initializing_topics: Array<'a, ShareGroupTopicPartitions<'a>> [0..],
         initialized_topics: Array<'a, ShareGroupTopicPartitions<'a>> [0..],

@@ -1,4 +1,4 @@
-//! The machine that makes keys and values out of tables.
+//! The macros that generate the keys and values of internal topics from tables of fields.
 
 use std::ops::RangeInclusive;
 
@@ -7,16 +7,20 @@ use bytes::Bytes;
 use crate::kafka::{Decoder, Encoder, Value, Version};
 use crate::{Error, ErrorKind};
 
-/// An i16, then fields.
+/// A key or a value of an internal topic: an `i16` prefix, followed by fields. The prefix is a
+/// key's record type, or a value's version.
 pub trait Stored<'a>: Value<'a> {
+    /// The type's name, for errors.
     const NAME: &'static str;
-    /// What the i16 is when it is written.
-    const FIRST: RangeInclusive<i16>;
+    /// The prefixes with which this type can be encoded.
+    const PREFIXES: RangeInclusive<i16>;
 
-    /// How the fields are laid out behind an i16; `None` if that can't be read.
-    fn layout(first: i16) -> Option<Version>;
+    /// Returns the encoding of the fields that follow `prefix`, or `None` if this type can't decode
+    /// them.
+    fn layout(prefix: i16) -> Option<Version>;
 }
 
+/// Decodes a prefix and the fields after it. Trailing bytes are ignored.
 pub(super) fn decode<'a, T: Stored<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
     let mut decoder = Decoder::new(bytes);
     let read = |decoder: &mut Decoder<'a>| match T::layout(decoder.i16()?) {
@@ -26,22 +30,24 @@ pub(super) fn decode<'a, T: Stored<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
     read(&mut decoder).map_err(|error| error.within(T::NAME))
 }
 
-pub(super) fn encode<'a, T: Stored<'a>>(value: &T, first: i16) -> Result<Bytes, Error> {
+/// Encodes `prefix` and the fields into one buffer.
+pub(super) fn encode<'a, T: Stored<'a>>(value: &T, prefix: i16) -> Result<Bytes, Error> {
     let mut encoder = Encoder::body();
-    match T::layout(first) {
-        Some(version) if T::FIRST.contains(&first) => {
-            encoder.put(&first.to_be_bytes());
+    match T::layout(prefix) {
+        Some(version) if T::PREFIXES.contains(&prefix) => {
+            encoder.put(&prefix.to_be_bytes());
             value.write(&mut encoder, version);
         }
         _ => encoder.fail(ErrorKind::Version),
     }
     encoder.name_error(T::NAME);
     let mut parts = encoder.finish()?;
-    assert_eq!(parts.len(), 1, "nothing here holds records");
+    assert_eq!(parts.len(), 1, "keys and values have no records field");
     Ok(parts.swap_remove(0))
 }
 
-/// `type or old types; Name { fields }`: a key, whose i16 is its type.
+/// Defines a key, whose prefix is its record type. The syntax is
+/// `type [or old_type]; Name { fields }`.
 macro_rules! key {
     (
         $type:literal $(or $old:literal)?;
@@ -51,27 +57,27 @@ macro_rules! key {
 
         impl<'a> $crate::kafka::internal::Stored<'a> for $name $(<$lt>)? {
             const NAME: &'static str = stringify!($name);
-            const FIRST: std::ops::RangeInclusive<i16> = $type..=$type;
+            const PREFIXES: std::ops::RangeInclusive<i16> = $type..=$type;
 
-            fn layout(first: i16) -> Option<$crate::kafka::Version> {
+            fn layout(prefix: i16) -> Option<$crate::kafka::Version> {
                 let plain = $crate::kafka::Version { number: 0, flexible: false };
-                matches!(first, $type $(| $old)?).then_some(plain)
+                matches!(prefix, $type $(| $old)?).then_some(plain)
             }
         }
 
         impl<'a> $name $(<$lt>)? {
-            /// Reads a key. Bytes behind it are ignored, as Kafka does.
+            /// Decodes a key. Trailing bytes are ignored, as Kafka does.
             ///
             /// # Errors
-            /// `Version` if it is of another type, and what the fields refuse.
+            /// `Version` if it is of another type, or the error of a malformed field.
             pub fn decode(bytes: &'a [u8]) -> Result<Self, $crate::Error> {
                 $crate::kafka::internal::stored::decode(bytes)
             }
 
-            /// The key with its type.
+            /// Encodes the key, prefixed with its record type.
             ///
             /// # Errors
-            /// `Length` of a string or an array that can't be said.
+            /// `Length` if a string or an array is too long.
             pub fn encode(&self) -> Result<bytes::Bytes, $crate::Error> {
                 $crate::kafka::internal::stored::encode(self, $type)
             }
@@ -79,8 +85,9 @@ macro_rules! key {
     };
 }
 
-/// `versions, flexible first; Name { fields } ..`: a value, whose i16 is its version. With `newer`,
-/// newer ones are read as the newest here.
+/// Defines a value, whose prefix is its version. The syntax is
+/// `versions, flexible from; Name { fields } ..`. With `newer`, later versions are decoded as the
+/// newest known one.
 macro_rules! value {
     (
         $min:literal..=$max:literal, flexible $flexible:expr $(, $newer:ident)?;
@@ -91,10 +98,10 @@ macro_rules! value {
 
         impl<'a> $crate::kafka::internal::Stored<'a> for $name $(<$lt>)? {
             const NAME: &'static str = stringify!($name);
-            const FIRST: std::ops::RangeInclusive<i16> = $min..=$max;
+            const PREFIXES: std::ops::RangeInclusive<i16> = $min..=$max;
 
-            fn layout(first: i16) -> Option<$crate::kafka::Version> {
-                let number = $crate::kafka::internal::stored::value!(@known first, $max $(, $newer)?);
+            fn layout(prefix: i16) -> Option<$crate::kafka::Version> {
+                let number = $crate::kafka::internal::stored::value!(@known prefix, $max $(, $newer)?);
                 let flexible = number >= $flexible;
                 ($min..=$max)
                     .contains(&number)
@@ -103,30 +110,30 @@ macro_rules! value {
         }
 
         impl<'a> $name $(<$lt>)? {
-            /// Reads a value. Bytes behind it are ignored, as Kafka does.
+            /// Decodes a value. Trailing bytes are ignored, as Kafka does.
             ///
             /// # Errors
-            /// `Version`, and what the fields refuse.
+            /// `Version`, or the error of a malformed field.
             pub fn decode(bytes: &'a [u8]) -> Result<Self, $crate::Error> {
                 $crate::kafka::internal::stored::decode(bytes)
             }
 
-            /// The value with its version.
+            /// Encodes the value, prefixed with its version.
             ///
             /// # Errors
-            /// `Version`, or `Length` of a string or an array that can't be said.
+            /// `Version`, or `Length` if a string or an array is too long.
             pub fn encode(&self, version: i16) -> Result<bytes::Bytes, $crate::Error> {
                 $crate::kafka::internal::stored::encode(self, version)
             }
         }
     };
-    (@known $first:ident, $max:literal) => { $first };
-    (@known $first:ident, $max:literal, newer) => { $first.min($max) };
+    (@known $prefix:ident, $max:literal) => { $prefix };
+    (@known $prefix:ident, $max:literal, newer) => { $prefix.min($max) };
 }
 
 pub(super) use {key, value};
 
-/// Gives the name of everything here to a macro.
+/// Invokes a macro with the list of all key and value types.
 #[cfg(test)]
 macro_rules! with_stored {
     ($callback:ident) => {

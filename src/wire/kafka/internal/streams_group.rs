@@ -1,4 +1,4 @@
-//! What a group of Kafka Streams (KIP-1071) leaves in `__consumer_offsets`.
+//! The records in `__consumer_offsets` for streams groups (KIP-1071).
 
 use super::stored::{key, value};
 use crate::kafka::{Array, KeyValue, StreamsEndpoint, StreamsSubtopology, StreamsTaskIds};
@@ -14,13 +14,14 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// A streams group's epoch, and the inputs of its last assignment.
     StreamsGroupMetadataValue<'a> {
         epoch: i32 [0..],
         metadata_hash: i64 [0..],
         @tagged {
-            /// The epoch of the topology whose topics are all there; -1 if some are missing.
+            /// The epoch of the topology whose topics all exist, or -1 if some are missing.
             0: validated_topology_epoch: i32 [0..] = -1,
-            /// What the target was made with.
+            /// The settings with which the target assignment was computed.
             1: last_assignment_configs: Option<Array<'a, KeyValue<'a>>> [0..] nullable [0..]
                 = Some(Array::default()),
             2: stored_description_topology_epoch: i32 [0..] = -1,
@@ -41,6 +42,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// A streams group member's identity and endpoint.
     StreamsGroupMemberMetadataValue<'a> {
         instance_id: Option<&'a str> [0..] nullable [0..],
         rack_id: Option<&'a str> [0..] nullable [0..],
@@ -65,10 +67,11 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The group epoch for which the target assignment was computed.
     StreamsGroupTargetAssignmentMetadataValue {
         assignment_epoch: i32 [0..],
         @tagged {
-            /// In ms, of when the target was made; 0 if that is not known.
+            /// The time in ms at which the target assignment was computed, or 0 if unknown.
             0: assignment_timestamp: i64 [0..],
         }
     }
@@ -86,6 +89,7 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The tasks that one member should eventually own.
     StreamsGroupTargetAssignmentMemberValue<'a> {
         active_tasks: Array<'a, StreamsTaskIds<'a>> [0..],
         standby_tasks: Array<'a, StreamsTaskIds<'a>> [0..],
@@ -105,10 +109,12 @@ key! {
 value! {
     0..=0, flexible 0;
 
+    /// The tasks that one member owns now, and those that it must give up.
     StreamsGroupCurrentMemberAssignmentValue<'a> {
         member_epoch: i32 [0..],
         previous_member_epoch: i32 [0..],
-        /// 1 stable, 2 has tasks to revoke, 3 waits for tasks to be free.
+        /// The reconciliation state: 1 stable, 2 has tasks to revoke, 3 waits for other members to
+        /// release tasks.
         state: i8 [0..],
         active_tasks: Array<'a, HeldStreamsTaskIds<'a>> [0..],
         standby_tasks: Array<'a, HeldStreamsTaskIds<'a>> [0..],
@@ -118,12 +124,12 @@ value! {
         warmup_tasks_pending_revocation: Array<'a, HeldStreamsTaskIds<'a>> [0..],
     }
 
-    /// Tasks that a member has.
+    /// The tasks of one subtopology that a member owns.
     HeldStreamsTaskIds<'a> {
         subtopology_id: &'a str [0..],
         partitions: Array<'a, i32> [0..],
         @tagged {
-            /// Since which epoch the member has each active task.
+            /// The epoch at which each active task was assigned.
             0: assignment_epochs: Option<Array<'a, i32>> [0..] nullable [0..]
                 = Some(Array::default()),
         }

@@ -1,4 +1,4 @@
-//! What a transactional id leaves in `__transaction_state`.
+//! The records in `__transaction_state`.
 
 use super::stored::{key, value};
 use crate::kafka::Array;
@@ -14,26 +14,28 @@ key! {
 value! {
     0..=1, flexible 1;
 
+    /// The producer and the current transaction of one transactional id.
     TransactionLogValue<'a> {
         producer_id: i64 [0..],
         producer_epoch: i16 [0..],
         transaction_timeout_ms: i32 [0..],
-        /// 0 empty, 1 ongoing, 2 prepares to commit, 3 prepares to abort, 4 committed, 5 aborted,
-        /// 6 dead, 7 fences an epoch.
+        /// The state: 0 Empty, 1 Ongoing, 2 PrepareCommit, 3 PrepareAbort, 4 CompleteCommit, 5
+        /// CompleteAbort, 6 Dead, 7 PrepareEpochFence.
         transaction_status: i8 [0..],
-        /// Null in a state that has none.
+        /// The partitions in the transaction. Null in a state that has none.
         transaction_partitions: Option<Array<'a, TransactionLogPartitions<'a>>> [0..]
             nullable [0..],
         transaction_last_update_timestamp_ms: i64 [0..],
-        /// -1 if none is open.
+        /// The start time of the open transaction, or -1 if there is none.
         transaction_start_timestamp_ms: i64 [0..],
         @tagged {
             0: previous_producer_id: i64 [1..] = -1,
             1: next_producer_id: i64 [1..] = -1,
-            /// 2 bumps the epoch for every transaction (KIP-890).
+            /// The client's transaction protocol. Version 2 bumps the epoch for every transaction
+            /// (KIP-890).
             2: client_transaction_version: i16 [1..],
             3: next_producer_epoch: i16 [1..] = -1,
-            /// What the producer had before the last bump, if it may ask again with it.
+            /// The epoch before the last bump, if the producer may retry a request with it.
             4: last_producer_epoch: i16 [1..] = -1,
         }
     }

@@ -6,10 +6,11 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DescribeAcls => DescribeAclsResponse<'a>;
 
+    /// Lists the ACLs that match a filter.
     DescribeAclsRequest<'a> {
         resource_type_filter: i8 [0..],
         resource_name_filter: Option<&'a str> [0..] nullable [0..],
-        /// 3 is this very name.
+        /// The pattern type to match. The default, 3, is a literal name.
         pattern_type_filter: i8 [1..] = 3,
         principal_filter: Option<&'a str> [0..] nullable [0..],
         host_filter: Option<&'a str> [0..] nullable [0..],
@@ -46,6 +47,7 @@ message! {
 message! {
     request CreateAcls => CreateAclsResponse<'a>;
 
+    /// Adds ACLs.
     CreateAclsRequest<'a> {
         creations: Array<'a, AclCreation<'a>> [0..],
     }
@@ -78,6 +80,7 @@ message! {
 message! {
     request DeleteAcls => DeleteAclsResponse<'a>;
 
+    /// Deletes the ACLs that match any of the filters.
     DeleteAclsRequest<'a> {
         filters: Array<'a, DeleteAclsFilter<'a>> [0..],
     }

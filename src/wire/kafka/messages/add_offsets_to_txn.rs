@@ -6,6 +6,7 @@ use crate::kafka::table::message;
 message! {
     request AddOffsetsToTxn => AddOffsetsToTxnResponse;
 
+    /// Adds a group's partition of `__consumer_offsets` to a transaction.
     AddOffsetsToTxnRequest<'a> {
         transactional_id: &'a str [0..],
         producer_id: i64 [0..],

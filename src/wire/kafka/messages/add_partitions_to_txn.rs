@@ -6,8 +6,9 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request AddPartitionsToTxn => AddPartitionsToTxnResponse<'a>;
 
+    /// Adds partitions to a transaction, before the producer writes to them.
     AddPartitionsToTxnRequest<'a> {
-        /// Between brokers; clients stay below.
+        /// The transactions of a request between brokers. Clients use versions below 4.
         transactions: Array<'a, AddPartitionsToTxnTransaction<'a>> [4..],
         v3_and_below_transactional_id: &'a str [0..=3],
         v3_and_below_producer_id: i64 [0..=3],
@@ -19,7 +20,7 @@ message! {
         transactional_id: &'a str [4..],
         producer_id: i64 [4..],
         producer_epoch: i16 [4..],
-        /// Asks whether they are in it, and adds none.
+        /// Whether to only check that the partitions are in the transaction, and add none.
         verify_only: bool [4..],
         topics: Array<'a, AddPartitionsToTxnTopic<'a>> [4..],
     }

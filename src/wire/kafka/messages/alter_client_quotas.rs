@@ -7,6 +7,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request AlterClientQuotas => AlterClientQuotasResponse<'a>;
 
+    /// Sets or removes the quotas of users and clients.
     AlterClientQuotasRequest<'a> {
         entries: Array<'a, AlterClientQuotasEntry<'a>> [0..],
         validate_only: bool [0..],
@@ -17,9 +18,10 @@ message! {
         ops: Array<'a, ClientQuotaOp<'a>> [0..],
     }
 
+    /// A change to one quota of an entity.
     ClientQuotaOp<'a> {
         key: &'a str [0..],
-        /// It means nothing if the key is removed.
+        /// The new value. It is ignored if `remove` is set.
         value: f64 [0..],
         remove: bool [0..],
     }

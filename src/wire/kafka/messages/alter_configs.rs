@@ -1,4 +1,4 @@
-//! AlterConfigs: replaces all that is set on a resource.
+//! AlterConfigs.
 
 use crate::kafka::table::{message, structure};
 use crate::kafka::{Array, ErrorCode};
@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request AlterConfigs => AlterConfigsResponse<'a>;
 
+    /// Replaces all settings of each resource.
     AlterConfigsRequest<'a> {
         resources: Array<'a, AlterConfigsResource<'a>> [0..],
         validate_only: bool [0..],
@@ -33,7 +34,7 @@ message! {
 }
 
 structure! {
-    /// Of AlterConfigs and IncrementalAlterConfigs.
+    /// The result for one resource, in AlterConfigs and IncrementalAlterConfigs.
     AlterConfigsResourceResponse<'a> {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],

@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request AlterReplicaLogDirs => AlterReplicaLogDirsResponse<'a>;
 
+    /// Moves replicas between the log directories of a broker.
     AlterReplicaLogDirsRequest<'a> {
         dirs: Array<'a, AlterReplicaLogDir<'a>> [0..],
     }

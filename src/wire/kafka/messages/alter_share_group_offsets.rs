@@ -7,6 +7,7 @@ use corelog_base::TopicId;
 message! {
     request AlterShareGroupOffsets => AlterShareGroupOffsetsResponse<'a>;
 
+    /// Sets a share group's start offsets.
     AlterShareGroupOffsetsRequest<'a> {
         group_id: &'a str [0..],
         topics: Array<'a, AlterShareGroupOffsetsRequestTopic<'a>> [0..],

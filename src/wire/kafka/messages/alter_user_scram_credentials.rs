@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request AlterUserScramCredentials => AlterUserScramCredentialsResponse<'a>;
 
+    /// Creates, replaces or deletes users' SCRAM credentials.
     AlterUserScramCredentialsRequest<'a> {
         deletions: Array<'a, ScramCredentialDeletion<'a>> [0..],
         upsertions: Array<'a, ScramCredentialUpsertion<'a>> [0..],
@@ -13,7 +14,7 @@ message! {
 
     ScramCredentialDeletion<'a> {
         name: &'a str [0..],
-        /// 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
+        /// The mechanism: 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
         mechanism: i8 [0..],
     }
 
@@ -22,7 +23,7 @@ message! {
         mechanism: i8 [0..],
         iterations: i32 [0..],
         salt: &'a [u8] [0..],
-        /// It is enough to log in, so this request is never logged.
+        /// The salted password. It suffices to log in, so this request is never logged.
         salted_password: &'a [u8] [0..],
     }
 }

@@ -1,5 +1,5 @@
-//! ApiVersions. To a version that the server doesn't have, it answers at version 0 with
-//! `UNSUPPORTED_VERSION` and its own range of this API.
+//! ApiVersions. If the server doesn't support the request's version, it responds in version 0 with
+//! `UNSUPPORTED_VERSION` and its own range for this API.
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
@@ -7,10 +7,12 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request ApiVersions => ApiVersionsResponse<'a>;
 
+    /// Requests the API versions and features that a broker supports.
     ApiVersionsRequest<'a> {
         client_software_name: &'a str [3..],
         client_software_version: &'a str [3..],
-        /// The cluster and the node that the client means to reach: both or neither (KIP-1242).
+        /// The cluster that the client intends to reach. It is set together with `node_id`, or
+        /// neither is (KIP-1242).
         cluster_id: Option<&'a str> [5..] nullable [5..],
         node_id: i32 [5..] = -1,
     }
@@ -31,6 +33,7 @@ message! {
         }
     }
 
+    /// The supported versions of one API, both inclusive.
     ApiVersion {
         api_key: i16 [0..],
         min_version: i16 [0..],

@@ -1,10 +1,10 @@
-//! Structures of more than one message.
+//! Structures that several messages share.
 
 use crate::kafka::Array;
 use crate::kafka::table::structure;
 
 structure! {
-    /// Where a broker can be reached; comes with the errors that say that a leader has moved.
+    /// A broker's address, sent with errors that name a new leader.
     NodeEndpoint<'a> {
         node_id: i32 [0..],
         host: &'a str [0..],
@@ -12,17 +12,18 @@ structure! {
         rack: Option<&'a str> [0..] nullable [0..],
     }
 
-    /// The leader that a client should ask instead; -1 is unknown.
+    /// The current leader, at which a client should retry. Each field is -1 if unknown.
     LeaderIdAndEpoch {
         leader_id: i32 [0..] = -1,
         leader_epoch: i32 [0..] = -1,
     }
 
-    /// What a share consumer says about records from `first_offset` to `last_offset`, inclusive.
+    /// A share consumer's acknowledgement of the records from `first_offset` through `last_offset`.
     AcknowledgementBatch<'a> {
         first_offset: i64 [0..],
         last_offset: i64 [0..],
-        /// One a record, or one for all: 0 gap, 1 accept, 2 release, 3 reject, 4 renew.
+        /// The type for each record, or one type for all: 0 gap, 1 accept, 2 release, 3 reject, 4
+        /// renew.
         acknowledge_types: Array<'a, i8> [0..],
     }
 

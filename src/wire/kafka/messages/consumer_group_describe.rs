@@ -7,6 +7,7 @@ use corelog_base::TopicId;
 message! {
     request ConsumerGroupDescribe => ConsumerGroupDescribeResponse<'a>;
 
+    /// Requests the state, members and assignments of consumer groups.
     ConsumerGroupDescribeRequest<'a> {
         group_ids: Array<'a, &'a str> [0..],
         include_authorized_operations: bool [0..],
@@ -25,13 +26,13 @@ message! {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         group_id: &'a str [0..],
-        /// `Dead`, with no error before version 6, if there is no such group.
+        /// The group's state, such as `Stable`.
         group_state: &'a str [0..],
         group_epoch: i32 [0..],
         assignment_epoch: i32 [0..],
         assignor_name: &'a str [0..],
         members: Array<'a, ConsumerGroupDescribeMember<'a>> [0..],
-        /// A bit set of operations; `i32::MIN` if not asked for.
+        /// A bit set of the operations that the client may perform; `i32::MIN` if not requested.
         authorized_operations: i32 [0..] = i32::MIN,
     }
 
@@ -46,7 +47,7 @@ message! {
         subscribed_topic_regex: Option<&'a str> [0..] nullable [0..],
         assignment: ConsumerGroupDescribeAssignment<'a> [0..],
         target_assignment: ConsumerGroupDescribeAssignment<'a> [0..],
-        /// 0 classic, 1 consumer, -1 unknown.
+        /// The member's protocol: 0 classic, 1 consumer, -1 unknown.
         member_type: i8 [1..] = -1,
     }
 

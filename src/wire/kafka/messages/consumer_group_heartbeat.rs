@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat (KIP-848): joins, stays in and leaves a group, and gets an assignment.
+//! ConsumerGroupHeartbeat (KIP-848).
 
 use crate::kafka::table::{message, nullable_structure};
 use crate::kafka::{Array, ErrorCode};
@@ -7,23 +7,25 @@ use corelog_base::TopicId;
 message! {
     request ConsumerGroupHeartbeat => ConsumerGroupHeartbeatResponse<'a>;
 
+    /// Joins, stays in or leaves a consumer group. The response carries the assignment.
     ConsumerGroupHeartbeatRequest<'a> {
         group_id: &'a str [0..],
-        /// Made by the member; at version 0 empty in the first request.
+        /// The id that the member has generated. In version 0, it is empty in the first request.
         member_id: &'a str [0..],
-        /// 0 joins, -1 leaves, -2 leaves as a static member that comes back.
+        /// The member's epoch. 0 joins, -1 leaves, and -2 leaves as a static member that will
+        /// return.
         member_epoch: i32 [0..],
         instance_id: Option<&'a str> [0..] nullable [0..],
         rack_id: Option<&'a str> [0..] nullable [0..],
-        /// -1 if it has not changed since the last heartbeat.
+        /// The time that the member may take to revoke partitions, or -1 if unchanged.
         rebalance_timeout_ms: i32 [0..] = -1,
-        /// Null if they have not changed.
+        /// The subscribed topics, or null if unchanged.
         subscribed_topic_names: Option<Array<'a, &'a str>> [0..] nullable [0..],
-        /// Null if it has not changed, empty for none.
+        /// The subscribed pattern. Null if unchanged, and empty if there is none.
         subscribed_topic_regex: Option<&'a str> [1..] nullable [1..],
-        /// Null if it has not changed, or if the broker may choose.
+        /// The assignor to use. Null if unchanged, or if the broker may choose.
         server_assignor: Option<&'a str> [0..] nullable [0..],
-        /// What the member owns; null if that has not changed.
+        /// The partitions that the member owns, or null if unchanged.
         topic_partitions: Option<Array<'a, ConsumerGroupHeartbeatTopicPartitions<'a>>> [0..]
             nullable [0..],
     }
@@ -44,7 +46,7 @@ message! {
         member_id: Option<&'a str> [0..] nullable [0..],
         member_epoch: i32 [0..],
         heartbeat_interval_ms: i32 [0..],
-        /// Null if it has not changed.
+        /// The member's new assignment, or null if unchanged.
         assignment: Option<ConsumerGroupHeartbeatAssignment<'a>> [0..] nullable [0..],
     }
 

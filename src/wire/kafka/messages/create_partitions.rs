@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request CreatePartitions => CreatePartitionsResponse<'a>;
 
+    /// Adds partitions to existing topics.
     CreatePartitionsRequest<'a> {
         topics: Array<'a, CreatePartitionsTopic<'a>> [0..],
         timeout_ms: i32 [0..],
@@ -14,9 +15,9 @@ message! {
 
     CreatePartitionsTopic<'a> {
         name: &'a str [0..],
-        /// How many the topic has afterwards.
+        /// The new total number of partitions.
         count: i32 [0..],
-        /// Null lets the broker choose.
+        /// The replicas of each new partition. Null lets the broker choose.
         assignments: Option<Array<'a, CreatePartitionsAssignment<'a>>> [0..] nullable [0..],
     }
 

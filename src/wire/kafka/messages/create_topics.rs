@@ -15,7 +15,8 @@ message! {
 
     CreatableTopic<'a> {
         name: &'a str [0..],
-        /// -1 if assignments are given, or (v4) for the broker's default.
+        /// The number of partitions. It is -1 if assignments are given or, from version 4, for the
+        /// broker's default.
         num_partitions: i32 [0..],
         replication_factor: i16 [0..],
         assignments: Array<'a, CreatableReplicaAssignment<'a>> [0..],
@@ -27,6 +28,7 @@ message! {
         broker_ids: Array<'a, i32> [0..],
     }
 
+    /// A setting to apply to a new topic.
     CreatableTopicConfig<'a> {
         name: &'a str [0..],
         value: Option<&'a str> [0..] nullable [0..],
@@ -48,7 +50,8 @@ message! {
         error_message: Option<&'a str> [1..] nullable [0..],
         num_partitions: i32 [5..] = -1,
         replication_factor: i16 [5..] = -1,
-        /// Null if the caller may not see them; then `topic_config_error_code` says why.
+        /// The topic's settings. Null if the client may not see them, with the reason in
+        /// `topic_config_error_code`.
         configs: Option<Array<'a, CreatableTopicConfigs<'a>>> [5..] nullable [5..]
             = Some(Array::EMPTY),
         @tagged {
@@ -56,6 +59,7 @@ message! {
         }
     }
 
+    /// One effective setting of a created topic.
     CreatableTopicConfigs<'a> {
         name: &'a str [5..],
         value: Option<&'a str> [5..] nullable [5..],

@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DeleteGroups => DeleteGroupsResponse<'a>;
 
+    /// Deletes groups and their committed offsets.
     DeleteGroupsRequest<'a> {
         groups_names: Array<'a, &'a str> [0..],
     }

@@ -1,4 +1,4 @@
-//! DeleteRecords: moves the start of partitions forward.
+//! DeleteRecords.
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DeleteRecords => DeleteRecordsResponse<'a>;
 
+    /// Advances the log start offsets of partitions.
     DeleteRecordsRequest<'a> {
         topics: Array<'a, DeleteRecordsTopic<'a>> [0..],
         timeout_ms: i32 [0..],
@@ -18,7 +19,7 @@ message! {
 
     DeleteRecordsPartition {
         partition_index: i32 [0..],
-        /// The first offset that stays; -1 is the high watermark.
+        /// The first offset to keep, or -1 for the high watermark.
         offset: i64 [0..],
     }
 }
@@ -38,7 +39,7 @@ message! {
 
     DeleteRecordsPartitionResult {
         partition_index: i32 [0..],
-        /// The new start; -1 with an error.
+        /// The new log start offset, or -1 after an error.
         low_watermark: i64 [0..],
         error_code: ErrorCode [0..],
     }

@@ -7,6 +7,7 @@ use corelog_base::TopicId;
 message! {
     request DeleteShareGroupOffsets => DeleteShareGroupOffsetsResponse<'a>;
 
+    /// Deletes a share group's offsets for whole topics.
     DeleteShareGroupOffsetsRequest<'a> {
         group_id: &'a str [0..],
         topics: Array<'a, DeleteShareGroupOffsetsRequestTopic<'a>> [0..],

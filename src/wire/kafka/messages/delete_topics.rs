@@ -13,7 +13,7 @@ message! {
         timeout_ms: i32 [0..],
     }
 
-    /// By name, or by id with a null name.
+    /// A topic to delete: by name, or by id with a null name.
     DeleteTopicState<'a> {
         name: Option<&'a str> [6..] nullable [6..],
         topic_id: TopicId [6..],

@@ -6,16 +6,19 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DescribeClientQuotas => DescribeClientQuotasResponse<'a>;
 
+    /// Lists the quotas of the entities that match a filter.
     DescribeClientQuotasRequest<'a> {
         components: Array<'a, ClientQuotaComponent<'a>> [0..],
-        /// No other types of entities than these.
+        /// Whether to exclude entities that have other types than those in `components`.
         strict: bool [0..],
     }
 
+    /// The filter for one entity type.
     ClientQuotaComponent<'a> {
         entity_type: &'a str [0..],
-        /// 0 this name, 1 the default, 2 any that is named.
+        /// The kind of match: 0 the exact name, 1 the default entity, 2 any named entity.
         match_type: i8 [0..],
+        /// The name for an exact match.
         _match: Option<&'a str> [0..] nullable [0..],
     }
 }
@@ -37,7 +40,7 @@ message! {
 
     ClientQuotaEntity<'a> {
         entity_type: &'a str [0..],
-        /// Null is the default of the type.
+        /// The entity's name, or null for the default entity of the type.
         entity_name: Option<&'a str> [0..] nullable [0..],
     }
 

@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DescribeGroups => DescribeGroupsResponse<'a>;
 
+    /// Requests the state and the members of classic groups.
     DescribeGroupsRequest<'a> {
         groups: Array<'a, &'a str> [0..],
         include_authorized_operations: bool [3..],
@@ -24,13 +25,13 @@ message! {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [6..] nullable [6..],
         group_id: &'a str [0..],
-        /// `Dead`, with no error before version 6, if there is no such group.
+        /// The group's state. A missing group is `Dead`, with no error before version 6.
         group_state: &'a str [0..],
         protocol_type: &'a str [0..],
         /// The name of the chosen protocol.
         protocol_data: &'a str [0..],
         members: Array<'a, DescribedGroupMember<'a>> [0..],
-        /// A bit set of operations; `i32::MIN` if not asked for.
+        /// A bit set of the operations that the client may perform; `i32::MIN` if not requested.
         authorized_operations: i32 [3..] = i32::MIN,
     }
 

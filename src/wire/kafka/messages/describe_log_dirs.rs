@@ -6,8 +6,9 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DescribeLogDirs => DescribeLogDirsResponse<'a>;
 
+    /// Requests a broker's log directories, and the sizes of the replicas in them.
     DescribeLogDirsRequest<'a> {
-        /// Null asks for all.
+        /// The partitions to describe, or null for all.
         topics: Option<Array<'a, DescribableLogDirTopic<'a>>> [0..] nullable [0..],
     }
 

@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DescribeProducers => DescribeProducersResponse<'a>;
 
+    /// Requests the active producers of partitions.
     DescribeProducersRequest<'a> {
         topics: Array<'a, DescribeProducersTopic<'a>> [0..],
     }
@@ -36,13 +37,14 @@ message! {
         active_producers: Array<'a, ProducerState> [0..],
     }
 
+    /// A partition's state for one idempotent or transactional producer.
     ProducerState {
         producer_id: i64 [0..],
         producer_epoch: i32 [0..],
         last_sequence: i32 [0..] = -1,
         last_timestamp: i64 [0..] = -1,
         coordinator_epoch: i32 [0..],
-        /// -1 without an open transaction.
+        /// The first offset of the producer's open transaction, or -1 if there is none.
         current_txn_start_offset: i64 [0..] = -1,
     }
 }

@@ -7,6 +7,7 @@ use corelog_base::TopicId;
 message! {
     request DescribeQuorum => DescribeQuorumResponse<'a>;
 
+    /// Requests the leader, voters and observers of the controller quorum.
     DescribeQuorumRequest<'a> {
         topics: Array<'a, DescribeQuorumTopic<'a>> [0..],
     }
@@ -47,10 +48,11 @@ message! {
         observers: Array<'a, QuorumReplica> [0..],
     }
 
+    /// The replication progress of one voter or observer.
     QuorumReplica {
         replica_id: i32 [0..],
         replica_directory_id: TopicId [2..],
-        /// -1 if it is not known.
+        /// The replica's log end offset, or -1 if unknown.
         log_end_offset: i64 [0..],
         last_fetch_timestamp: i64 [1..] = -1,
         last_caught_up_timestamp: i64 [1..] = -1,

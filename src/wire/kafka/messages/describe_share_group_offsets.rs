@@ -7,13 +7,14 @@ use corelog_base::TopicId;
 message! {
     request DescribeShareGroupOffsets => DescribeShareGroupOffsetsResponse<'a>;
 
+    /// Requests the start offsets and the lag of share groups.
     DescribeShareGroupOffsetsRequest<'a> {
         groups: Array<'a, DescribeShareGroupOffsetsRequestGroup<'a>> [0..],
     }
 
     DescribeShareGroupOffsetsRequestGroup<'a> {
         group_id: &'a str [0..],
-        /// Null asks for all.
+        /// The partitions to describe, or null for all.
         topics: Option<Array<'a, DescribeShareGroupOffsetsRequestTopic<'a>>> [0..] nullable [0..],
     }
 
@@ -46,10 +47,10 @@ message! {
 
     DescribeShareGroupOffsetsResponsePartition<'a> {
         partition_index: i32 [0..],
-        /// -1 if there is none.
+        /// The group's start offset in the partition, or -1 if there is none.
         start_offset: i64 [0..],
         leader_epoch: i32 [0..],
-        /// -1 is unknown.
+        /// The group's lag in the partition, or -1 if unknown.
         lag: i64 [1..] = -1,
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (KIP-966): topics in pages.
+//! DescribeTopicPartitions (KIP-966).
 
 use crate::kafka::table::{message, nullable_structure, structure};
 use crate::kafka::{Array, ErrorCode};
@@ -7,6 +7,7 @@ use corelog_base::TopicId;
 message! {
     request DescribeTopicPartitions => DescribeTopicPartitionsResponse<'a>;
 
+    /// Requests the leaders and replicas of topics' partitions, one page at a time.
     DescribeTopicPartitionsRequest<'a> {
         topics: Array<'a, DescribeTopicPartitionsTopic<'a>> [0..],
         response_partition_limit: i32 [0..] = 2000,
@@ -33,7 +34,7 @@ message! {
         topic_id: TopicId [0..],
         is_internal: bool [0..],
         partitions: Array<'a, DescribeTopicPartitionsResponsePartition<'a>> [0..],
-        /// A bit set of operations; `i32::MIN` if unknown.
+        /// A bit set of the operations that the client may perform; `i32::MIN` if unknown.
         topic_authorized_operations: i32 [0..] = i32::MIN,
     }
 
@@ -51,7 +52,7 @@ message! {
 }
 
 structure! {
-    /// Where the next page starts.
+    /// The topic and partition at which a page starts.
     Cursor<'a> {
         topic_name: &'a str [0..],
         partition_index: i32 [0..],

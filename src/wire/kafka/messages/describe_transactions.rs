@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DescribeTransactions => DescribeTransactionsResponse<'a>;
 
+    /// Requests the producer and the current transaction of transactional ids.
     DescribeTransactionsRequest<'a> {
         transactional_ids: Array<'a, &'a str> [0..],
     }
@@ -24,7 +25,7 @@ message! {
         transactional_id: &'a str [0..],
         transaction_state: &'a str [0..],
         transaction_timeout_ms: i32 [0..],
-        /// -1 if none is open.
+        /// The start time of the open transaction, or -1 if there is none.
         transaction_start_time_ms: i64 [0..],
         producer_id: i64 [0..],
         producer_epoch: i16 [0..],

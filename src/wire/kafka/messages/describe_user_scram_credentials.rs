@@ -6,8 +6,9 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request DescribeUserScramCredentials => DescribeUserScramCredentialsResponse<'a>;
 
+    /// Requests the SCRAM mechanisms and iteration counts of users.
     DescribeUserScramCredentialsRequest<'a> {
-        /// Null, or none, asks for all.
+        /// The users to describe. Null or empty means all.
         users: Option<Array<'a, ScramUser<'a>>> [0..] nullable [0..],
     }
 
@@ -34,7 +35,7 @@ message! {
     }
 
     ScramCredential {
-        /// 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
+        /// The mechanism: 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
         mechanism: i8 [0..],
         iterations: i32 [0..],
     }

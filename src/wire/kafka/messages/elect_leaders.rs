@@ -6,11 +6,12 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request ElectLeaders => ElectLeadersResponse<'a>;
 
+    /// Starts preferred or unclean leader elections.
     ElectLeadersRequest<'a> {
-        /// 0 the preferred replica, 1 any, also one that is not in sync. corelog's own: 100 elects nobody, and the
-        /// messages say what is left of partitions without a leader. Others refuse it.
+        /// The kind of election: 0 preferred, 1 unclean. corelog adds 100, which elects nobody and
+        /// describes in the messages what is left of offline partitions. Other brokers reject it.
         election_type: i8 [1..],
-        /// Null asks for all.
+        /// The partitions to elect leaders for, or null for all.
         topic_partitions: Option<Array<'a, ElectLeadersTopicPartitions<'a>>> [0..] nullable [0..],
         timeout_ms: i32 [0..] = 60000,
     }
@@ -40,39 +41,42 @@ message! {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         @tagged {
-            /// corelog's own: the number of a [`Prospect`]. Brokers before 0.2.0 leave it out.
+            /// The number of a [`Prospect`] (a corelog extension). Brokers before 0.2.0 omit it.
             10_000: corelog_prospect: i8 [2..],
-            /// With it: the nodes whose records an unclean election would give up.
+            /// The nodes whose records an unclean election would give up. It is sent with
+            /// `corelog_prospect`.
             10_001: corelog_lost: Array<'a, i32> [2..],
         }
     }
 }
 
-/// How an offline partition gets a leader again.
+/// The way in which an offline partition can get a leader again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Prospect {
-    /// A quorum of its replicas is there, and elects one.
-    Elects = 1,
-    /// A node can be reached, and doesn't say what it has.
-    AwaitsAnswer = 2,
+pub enum Prospect/*>RecoveryProspect*/ {
+    /// A quorum of its replicas is available, and will elect a leader.
+    Elects/*>CanElect*/ = 1,
+    /// A node is reachable, but has not reported the state of its replica.
+    AwaitsAnswer/*>AwaitsReport*/ = 2,
     /// Lost nodes must come back, or an unclean election must give up their records.
     NeedsNodes = 3,
-    /// The same, but no replica is left, so the partition would start empty.
+    /// No replica is left. Lost nodes must come back, or the partition must start empty.
     NoReplica = 4,
-    /// An unclean election has chosen a replica, which still reads its log: ask for the election again.
-    Reading = 5,
+    /// An unclean election has chosen a replica, which is still reading its log. Repeat the
+    /// request.
+    Reading/*>LoadingLog*/ = 5,
 }
 
 impl Prospect {
-    /// None for 0, which brokers send that don't tell, and for a number of a later version.
-    pub fn of(number: i8) -> Option<Self> {
-        let all = [
+    /// Decodes `corelog_prospect`. Returns `None` for 0, which means that the broker sent none, and
+    /// for numbers of later versions.
+    pub fn of/*>from_number*/(number: i8) -> Option<Self> {
+        let prospects = [
             Self::Elects,
             Self::AwaitsAnswer,
             Self::NeedsNodes,
             Self::NoReplica,
             Self::Reading,
         ];
-        all.into_iter().find(|prospect| *prospect as i8 == number)
+        prospects.into_iter().find(|prospect| *prospect as i8 == number)
     }
 }

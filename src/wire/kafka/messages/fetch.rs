@@ -1,4 +1,4 @@
-//! Fetch. Versions 0 to 3 ask for older record formats and are not known here.
+//! Fetch. Versions 0 to 3 use older record formats and are not supported.
 
 use super::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::kafka::table::message;
@@ -8,13 +8,14 @@ use corelog_base::TopicId;
 message! {
     request Fetch => FetchResponse<'a>;
 
+    /// Reads record batches from partitions.
     FetchRequest<'a> {
-        /// -1 for a consumer.
+        /// The broker id of a fetching follower, or -1 for a consumer.
         replica_id: i32 [0..=14] = -1,
         max_wait_ms: i32 [0..],
         min_bytes: i32 [0..],
         max_bytes: i32 [3..] = i32::MAX,
-        /// 0 read uncommitted, 1 read committed.
+        /// The isolation level: 0 read uncommitted, 1 read committed.
         isolation_level: i8 [4..],
         session_id: i32 [7..],
         session_epoch: i32 [7..] = -1,
@@ -27,6 +28,7 @@ message! {
         }
     }
 
+    /// The identity of a fetching follower.
     ReplicaState {
         replica_id: i32 [15..] = -1,
         replica_epoch: i64 [15..] = -1,
@@ -51,6 +53,7 @@ message! {
         }
     }
 
+    /// Partitions to remove from an incremental fetch session.
     ForgottenTopic<'a> {
         topic: &'a str [7..=12],
         topic_id: TopicId [13..],
@@ -77,6 +80,7 @@ message! {
         partitions: Array<'a, PartitionData<'a>> [0..],
     }
 
+    /// The records and offsets of one partition in a Fetch response.
     PartitionData<'a> {
         partition_index: i32 [0..],
         error_code: ErrorCode [0..],
@@ -86,7 +90,8 @@ message! {
         aborted_transactions: Option<Array<'a, AbortedTransaction>> [4..] nullable [4..]
             = Some(Array::EMPTY),
         preferred_read_replica: i32 [11..] = -1,
-        /// Some clients want [`Records::EMPTY`] where there is nothing, as Kafka sends it.
+        /// The record batches. If there are none, some clients need [`Records::EMPTY`] rather than
+        /// null, as Kafka sends it.
         records: Records<'a> [0..],
         @tagged {
             0: diverging_epoch: DivergingEpoch [12..],
@@ -112,7 +117,7 @@ message! {
 }
 
 impl FetchRequest<'_> {
-    /// The replica id with which a mirror's way back also reads the records that DeleteRecords has
+    /// The replica id with which reverse mirroring also reads the records that DeleteRecords has
     /// hidden from clients. Kafka and older versions of corelog treat it as a consumer's.
-    pub const WAY_BACK_REPLICA_ID: i32 = -20_000;
+    pub const WAY_BACK_REPLICA_ID/*>REVERSE_MIRROR_REPLICA_ID*/: i32 = -20_000;
 }

@@ -6,9 +6,10 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request FindCoordinator => FindCoordinatorResponse<'a>;
 
+    /// Finds the brokers that coordinate groups, transactional ids or share partitions.
     FindCoordinatorRequest<'a> {
         key: &'a str [0..=3],
-        /// 0 group, 1 transaction, 2 share.
+        /// The kind of coordinator: 0 group, 1 transaction, 2 share.
         key_type: i8 [1..],
         coordinator_keys: Array<'a, &'a str> [4..],
     }
@@ -27,6 +28,7 @@ message! {
         coordinators: Array<'a, Coordinator<'a>> [4..],
     }
 
+    /// The coordinator of one requested key.
     Coordinator<'a> {
         key: &'a str [4..],
         node_id: i32 [4..],

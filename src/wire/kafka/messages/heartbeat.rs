@@ -6,6 +6,7 @@ use crate::kafka::table::message;
 message! {
     request Heartbeat => HeartbeatResponse;
 
+    /// Keeps a member of a classic group alive.
     HeartbeatRequest<'a> {
         group_id: &'a str [0..],
         generation_id: i32 [0..],

@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs (KIP-339): changes single settings of a resource.
+//! IncrementalAlterConfigs (KIP-339).
 
 use super::AlterConfigsResourceResponse;
 use crate::kafka::Array;
@@ -7,6 +7,7 @@ use crate::kafka::table::message;
 message! {
     request IncrementalAlterConfigs => IncrementalAlterConfigsResponse<'a>;
 
+    /// Changes individual settings of resources, and keeps the others.
     IncrementalAlterConfigsRequest<'a> {
         resources: Array<'a, IncrementalAlterConfigsResource<'a>> [0..],
         validate_only: bool [0..],
@@ -20,7 +21,7 @@ message! {
 
     IncrementalAlterableConfig<'a> {
         name: &'a str [0..],
-        /// 0 set, 1 delete, 2 append to a list, 3 subtract from a list.
+        /// The operation: 0 set, 1 delete, 2 append to a list, 3 subtract from a list.
         config_operation: i8 [0..],
         value: Option<&'a str> [0..] nullable [0..],
     }

@@ -6,8 +6,9 @@ use crate::kafka::table::message;
 message! {
     request InitProducerId => InitProducerIdResponse;
 
+    /// Requests a producer id and epoch.
     InitProducerIdRequest<'a> {
-        /// Null for a producer that is idempotent only.
+        /// The transactional id, or null for a producer that is only idempotent.
         transactional_id: Option<&'a str> [0..] nullable [0..],
         transaction_timeout_ms: i32 [0..],
         producer_id: i64 [3..] = -1,

@@ -6,15 +6,16 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request LeaveGroup => LeaveGroupResponse<'a>;
 
+    /// Removes members from a group.
     LeaveGroupRequest<'a> {
         group_id: &'a str [0..],
-        /// The one that leaves; later versions name many.
+        /// The member that leaves. Later versions use `members`.
         member_id: &'a str [0..=2],
         members: Array<'a, MemberIdentity<'a>> [3..],
     }
 
     MemberIdentity<'a> {
-        /// Empty if a static member is named by its instance.
+        /// The member's id. Empty if a static member is identified by its instance id.
         member_id: &'a str [3..],
         group_instance_id: Option<&'a str> [3..] nullable [3..],
         reason: Option<&'a str> [5..] nullable [5..],

@@ -6,8 +6,9 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request ListConfigResources => ListConfigResourcesResponse<'a>;
 
+    /// Lists the resources that have settings.
     ListConfigResourcesRequest<'a> {
-        /// As in DescribeConfigs; empty asks for all.
+        /// The types to list, numbered as in DescribeConfigs. Empty means all.
         resource_types: Array<'a, i8> [1..],
     }
 }

@@ -6,10 +6,11 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request ListGroups => ListGroupsResponse<'a>;
 
+    /// Lists the groups that a broker coordinates.
     ListGroupsRequest<'a> {
-        /// Empty asks for all.
+        /// The group states to list. Empty means all.
         states_filter: Array<'a, &'a str> [4..],
-        /// Empty asks for all.
+        /// The group types to list. Empty means all.
         types_filter: Array<'a, &'a str> [5..],
     }
 }
@@ -27,7 +28,7 @@ message! {
         group_id: &'a str [0..],
         protocol_type: &'a str [0..],
         group_state: &'a str [4..],
-        /// `classic`, `consumer`, `share` or `streams`.
+        /// The group's type: `classic`, `consumer`, `share` or `streams`.
         group_type: &'a str [5..],
     }
 }

@@ -1,4 +1,4 @@
-//! ListOffsets. Version 0 answers with lists of offsets and is not known here.
+//! ListOffsets. Version 0 returns lists of offsets and is not supported.
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
@@ -6,10 +6,11 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request ListOffsets => ListOffsetsResponse<'a>;
 
+    /// Looks up offsets of partitions by timestamp.
     ListOffsetsRequest<'a> {
-        /// -1 for a consumer.
+        /// The broker id of a follower, or -1 for a consumer.
         replica_id: i32 [0..] = -1,
-        /// 0 read uncommitted, 1 read committed.
+        /// The isolation level: 0 read uncommitted, 1 read committed.
         isolation_level: i8 [2..],
         topics: Array<'a, ListOffsetsTopic<'a>> [0..],
         timeout_ms: i32 [10..],
@@ -23,8 +24,9 @@ message! {
     ListOffsetsPartition {
         partition_index: i32 [0..],
         current_leader_epoch: i32 [4..] = -1,
-        /// Milliseconds, or -1 latest, -2 earliest, -3 (v7) of the largest timestamp, -4 (v8)
-        /// earliest local, -5 (v9) latest tiered, -6 (v11) earliest not yet tiered.
+        /// The time to look up in ms, or a special value: -1 latest, -2 earliest, -3 (v7) largest
+        /// timestamp, -4 (v8) earliest local, -5 (v9) latest tiered, -6 (v11) earliest not yet
+        /// tiered.
         timestamp: i64 [0..],
     }
 }

@@ -6,9 +6,10 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request ListPartitionReassignments => ListPartitionReassignmentsResponse<'a>;
 
+    /// Lists the reassignments in progress.
     ListPartitionReassignmentsRequest<'a> {
         timeout_ms: i32 [0..] = 60000,
-        /// Null asks for all.
+        /// The partitions to list, or null for all.
         topics: Option<Array<'a, ListPartitionReassignmentsTopic<'a>>> [0..] nullable [0..],
     }
 
@@ -39,7 +40,8 @@ message! {
         adding_replicas: Array<'a, i32> [0..],
         removing_replicas: Array<'a, i32> [0..],
         @tagged {
-            /// corelog's own: why it moves. One of `asked`, `drain`, `copies` and `balance`.
+            /// The reason for the move: `asked`, `drain`, `copies` or `balance` (a corelog
+            /// extension).
             10_000: corelog_reason: &'a str [0..],
         }
     }

@@ -6,14 +6,16 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request ListTransactions => ListTransactionsResponse<'a>;
 
+    /// Lists the transactional ids that a broker coordinates.
     ListTransactionsRequest<'a> {
-        /// Empty asks for all.
+        /// The transaction states to list. Empty means all.
         state_filters: Array<'a, &'a str> [0..],
-        /// Empty asks for all.
+        /// The producer ids to list. Empty means all.
         producer_id_filters: Array<'a, i64> [0..],
-        /// In ms: those that have run for longer; negative asks for all.
+        /// Lists only transactions that have run for longer than this many ms. A negative value
+        /// means all.
         duration_filter: i64 [1..] = -1,
-        /// A regular expression; null or empty asks for all.
+        /// A regular expression for the ids to list. Null or empty means all.
         transactional_id_pattern: Option<&'a str> [2..] nullable [2..],
     }
 }

@@ -7,8 +7,10 @@ use corelog_base::TopicId;
 message! {
     request Metadata => MetadataResponse<'a>;
 
+    /// Requests the brokers, and the leaders and replicas of topics.
     MetadataRequest<'a> {
-        /// Null asks for all topics; at version 0, which has no null, an empty list does.
+        /// The topics to describe, or null for all. Version 0 has no null, and uses an empty list
+        /// for all.
         topics: Option<Array<'a, MetadataRequestTopic<'a>>> [0..] nullable [1..]
             = Some(Array::EMPTY),
         allow_auto_topic_creation: bool [4..] = true,
@@ -48,7 +50,7 @@ message! {
         topic_id: TopicId [10..],
         is_internal: bool [1..],
         partitions: Array<'a, MetadataResponsePartition<'a>> [0..],
-        /// A bit set of operations; `i32::MIN` if not asked for.
+        /// A bit set of the operations that the client may perform; `i32::MIN` if not requested.
         topic_authorized_operations: i32 [8..] = i32::MIN,
     }
 
@@ -61,7 +63,8 @@ message! {
         isr_nodes: Array<'a, i32> [0..],
         offline_replicas: Array<'a, i32> [5..],
         @tagged {
-            /// corelog's own, during a reassignment: the replicas before it, without those that are being added.
+            /// The replicas from before an ongoing reassignment, without those being added (a
+            /// corelog extension).
             10_000: corelog_nodes: Array<'a, i32> [9..],
         }
     }

@@ -1,4 +1,5 @@
-//! MirrorAppend and AlterMirror. Only corelog has them. Each list of a response has the order of the request's.
+//! MirrorAppend and AlterMirror, which only corelog has. Each list in a response is in request
+//! order.
 
 use std::time::Duration;
 
@@ -12,56 +13,72 @@ use super::CreatableTopic;
 use crate::kafka::table::{message, nullable_structure};
 use crate::kafka::{Array, ErrorCode, Records};
 
-/// The `level_age_ms` of [`LastLevel::Never`]. An unknown age is -1.
-const NEVER_LEVEL: i64 = -2;
+/// The age that encodes [`LastLevel::Never`]. An unknown age is -1.
+const NEVER_LEVEL/*>NEVER_CAUGHT_UP*/: i64 = -2;
 
 message! {
     request MirrorAppend => MirrorAppendResponse<'a>;
 
+    /// Sends mirrored batches and status reports from the mirror process to the partitions'
+    /// leaders.
     MirrorAppendRequest<'a> {
-        /// Names the mirror process. 0 claims nothing, and may only set `detail`.
+        /// The id of the mirror process, which claims the partitions. With 0, the request claims
+        /// nothing and may only set `detail`.
         holder: u64 [0..],
         timeout_ms: i32 [0..],
         parts: Array<'a, MirrorAppendPart<'a>> [0..],
     }
 
+    /// The batches and the report for one partition.
     MirrorAppendPart<'a> {
         topic_id: TopicId [0..],
         partition: i32 [0..],
+        /// The generation of the topic's mirror role that the sender expects.
         generation: u32 [0..],
         /// The topic's id in the other cluster.
         source: TopicId [0..],
-        /// Trims the log up to this offset; -1 leaves its start.
+        /// The offset up to which to trim the log, or -1 to keep its start.
         log_start: i64 [0..] = -1,
         report: Option<MirrorReportData<'a>> [0..] nullable [0..],
-        /// Null leaves it unchanged.
+        /// The process's opaque report on the topic's consumer groups. Null leaves it unchanged.
         detail: Option<&'a [u8]> [0..] nullable [0..],
-        /// Whole batches without gaps between their offsets. Null or empty for a mere report.
+        /// Complete batches without gaps between their offsets. Null or empty if the part only
+        /// carries a report.
         records: Records<'a> [0..],
         @tagged {
             0: progress: MirrorProgressData [0..],
         }
     }
 
-    /// See [`MirrorProgress`]. Unknown values are -1.
+    /// The wire form of [`MirrorProgress`]: the observed state of a source partition. Unknown
+    /// values are -1.
     MirrorProgressData {
+        /// Whether the sender included its progress. False if the tagged field was absent.
         is_present: bool [0..],
-        level_end: i64 [0..] = -1,
-        level_age_ms: i64 [0..] = -1,
+        /// An end offset of the source's log. A mirror that reaches it has caught up to the time of
+        /// that observation.
+        level_end/*>caught_up_end*/: i64 [0..] = -1,
+        /// The time since the source's log ended at that offset.
+        level_age_ms/*>caught_up_age_ms*/: i64 [0..] = -1,
+        /// The source's log start offset.
         source_start: i64 [0..] = -1,
+        /// The source's `delete.retention.ms`, if it compacts the topic.
         delete_retention_ms: i64 [0..] = -1,
     }
 
-    /// See [`MirrorReport`].
+    /// The wire form of [`MirrorReport`]: the mirror process's state and lag for one partition.
     MirrorReportData<'a> {
+        /// The number of a [`CopyState`].
         state: i8 [0..],
-        /// -1 if it was never seen.
+        /// The end of the other cluster's log, or -1 if it was never seen.
         source_end: i64 [0..] = -1,
         lag_records: u64 [0..],
         lag_ms: u64 [0..],
+        /// The number of offsets that the source deleted before they could be mirrored.
         skipped_offsets: u64 [0..],
         message: &'a str [0..],
         @tagged {
+            /// The number of a [`MirrorCause`].
             0: cause: i8 [0..],
         }
     }
@@ -74,17 +91,18 @@ message! {
 
     MirrorAppendResponse<'a> {
         throttle_time_ms: i32 [0..],
-        /// Of the whole request, which then has no parts.
+        /// The error of the whole request. If it is set, `parts` is empty.
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         parts: Array<'a, MirrorAppendResult<'a>> [0..],
     }
 
+    /// The result of MirrorAppend for one partition.
     MirrorAppendResult<'a> {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         log_start: i64 [0..] = -1,
-        /// Of the committed records, exclusive.
+        /// The end offset of the committed records, exclusive.
         end: i64 [0..] = -1,
     }
 }
@@ -92,40 +110,51 @@ message! {
 message! {
     request AlterMirror => AlterMirrorResponse<'a>;
 
-    /// The broker goes through the four parts in this order.
+    /// Creates mirror topics, changes their targets, lists them, and describes their partitions.
+    /// The broker does so in this order.
     AlterMirrorRequest<'a> {
         timeout_ms: i32 [0..] = 60_000,
         creations: Array<'a, MirrorCreation<'a>> [0..],
         changes: Array<'a, MirrorChange<'a>> [0..],
-        /// Lists the topics with a target from this name on, inclusive. Null lists none.
+        /// The topic name from which to list topics that have a mirror target, inclusive. Null
+        /// lists none.
         list_from: Option<&'a str> [0..] nullable [0..],
-        /// Describes partitions that this broker leads.
+        /// The partitions to describe, which this broker must lead.
         partitions: Array<'a, MirrorPartition<'a>> [0..],
     }
 
+    /// A topic to create together with its mirror target.
     MirrorCreation<'a> {
         topic: CreatableTopic<'a> [0..],
         target: MirrorTargetData<'a> [0..],
     }
 
+    /// A new mirror target for an existing topic.
     MirrorChange<'a> {
         topic_id: TopicId [0..],
-        /// With the revision that it replaces.
+        /// The new target. Its revision is that of the target which it replaces.
         target: MirrorTargetData<'a> [0..],
     }
 
+    /// A partition whose mirroring status is requested.
     MirrorPartition<'a> {
         topic: &'a str [0..],
         partition: i32 [0..],
     }
 
-    /// See [`MirrorTarget`].
+    /// The wire form of [`MirrorTarget`]: the desired mirroring role of a topic.
     MirrorTargetData<'a> {
+        /// A counter that increases with each change of the target.
         revision: u32 [0..],
+        /// The number of a [`Role`].
         role: i8 [0..],
+        /// A counter that increases with each change of the role.
         generation: u32 [0..],
+        /// The topic's id in the other cluster.
         source: TopicId [0..],
+        /// Whether records are mirrored back to the other cluster.
         reverse: bool [0..],
+        /// The state of the mirror commands, which is opaque to brokers.
         note: &'a [u8] [0..],
     }
 }
@@ -135,14 +164,14 @@ message! {
 
     AlterMirrorResponse<'a> {
         throttle_time_ms: i32 [0..],
-        /// Of the whole request, which then has changed nothing.
+        /// The error of the whole request. If it is set, nothing was changed.
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         creations: Array<'a, MirrorCreationResult<'a>> [0..],
         changes: Array<'a, MirrorChangeResult<'a>> [0..],
-        /// Sorted by name.
+        /// One page of the topics that have a mirror target, sorted by name.
         topics: Array<'a, ListedMirror<'a>> [0..],
-        /// The `list_from` of the next page. Null on the last.
+        /// The `list_from` of the next page, or null on the last page.
         list_next: Option<&'a str> [0..] nullable [0..],
         partitions: Array<'a, MirrorPartitionResult<'a>> [0..],
     }
@@ -155,51 +184,62 @@ message! {
     MirrorChangeResult<'a> {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
-        /// The numbers that the controller gave the target.
+        /// The revision that the controller gave the new target.
         revision: u32 [0..],
+        /// The generation that the controller gave the new target.
         generation: u32 [0..],
     }
 
+    /// A topic with its mirror target.
     ListedMirror<'a> {
         name: &'a str [0..],
         topic_id: TopicId [0..],
+        /// The number of partitions.
         partitions: u32 [0..],
         target: MirrorTargetData<'a> [0..],
     }
 
-    /// See [`MirrorStanding`].
+    /// The wire form of [`MirrorStanding`]: a partition's mirroring status at its leader.
     MirrorPartitionResult<'a> {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
+        /// The number of a [`Role`].
         role: i8 [0..],
         generation: u32 [0..],
+        /// The log end offset at which the partition entered its role.
         role_offset: i64 [0..],
-        /// -1 if it was never promoted.
+        /// The log end offset at the last promotion, or -1 if there was none.
         promotion_offset: i64 [0..] = -1,
         log_start: i64 [0..],
         last_stable: i64 [0..],
+        /// The end offset of the committed records, exclusive.
         end: i64 [0..],
         report: Option<MirrorReportData<'a>> [0..] nullable [0..],
         report_age_ms: u64 [0..],
+        /// The mirror process's opaque report on the topic's consumer groups.
         detail: Option<&'a [u8]> [0..] nullable [0..],
         detail_age_ms: u64 [0..],
         @tagged {
-            0: level_age_ms: i64 [0..] = -1,
+            /// The time since the mirror was last caught up; -1 if unknown, -2 if never.
+            0: level_age_ms/*>caught_up_age_ms*/: i64 [0..] = -1,
             1: promotion_age_ms: i64 [0..] = -1,
+            /// The first offset that a mirror hold keeps from deletion, or -1 without a hold.
             2: hold_from: i64 [0..] = -1,
+            /// The number of a [`HoldState`].
             3: hold_state: i8 [0..],
         }
     }
 }
 
 impl AlterMirrorRequest<'_> {
-    /// Of each list of a request. It bounds the response, where a partition may take 64 KiB.
+    /// The maximum length of each list in a request. It bounds the response, in which a partition
+    /// may take 64 KiB.
     pub const PARTS_MAX: usize = 250;
 }
 
 impl<'a> MirrorReportData<'a> {
-    /// Cuts the message to what a leader keeps.
-    pub fn of(report: &'a MirrorReport) -> Self {
+    /// Converts a report, and truncates its message to the length that a leader keeps.
+    pub fn of/*>from_report*/(report: &'a MirrorReport) -> Self {
         Self {
             state: report.state as i8,
             source_end: report.source_end.map_or(-1, |end| end.0),
@@ -211,7 +251,7 @@ impl<'a> MirrorReportData<'a> {
         }
     }
 
-    /// Cuts the message too. `None` if the state is not known.
+    /// Converts back to a report, with a truncated message. Returns `None` for an unknown state.
     pub fn to_report(&self) -> Option<MirrorReport> {
         Some(MirrorReport {
             state: CopyState::of_number(self.state.cast_unsigned())?,
@@ -226,7 +266,8 @@ impl<'a> MirrorReportData<'a> {
 }
 
 impl MirrorProgressData {
-    pub fn of(progress: MirrorProgress) -> Self {
+    /// Converts the progress, with -1 for each unknown value.
+    pub fn of/*>from_progress*/(progress: MirrorProgress) -> Self {
         Self {
             is_present: true,
             level_end: progress.level.map_or(-1, |(end, _)| end.0),
@@ -236,6 +277,7 @@ impl MirrorProgressData {
         }
     }
 
+    /// Converts back, or returns `None` if the sender included no progress.
     pub fn to_progress(&self) -> Option<MirrorProgress> {
         self.is_present.then(|| MirrorProgress {
             level: offset(self.level_end).zip(duration(self.level_age_ms)),
@@ -246,7 +288,8 @@ impl MirrorProgressData {
 }
 
 impl<'a> MirrorTargetData<'a> {
-    pub fn of(target: &'a MirrorTarget) -> Self {
+    /// Converts a target, and borrows its note.
+    pub fn of/*>from_target*/(target: &'a MirrorTarget) -> Self {
         Self {
             revision: target.revision,
             role: target.role as i8,
@@ -257,7 +300,7 @@ impl<'a> MirrorTargetData<'a> {
         }
     }
 
-    /// `None` if the role is not known.
+    /// Converts back to a target. Returns `None` for an unknown role.
     pub fn to_target(&self) -> Option<MirrorTarget> {
         Some(MirrorTarget {
             revision: self.revision,
@@ -271,36 +314,38 @@ impl<'a> MirrorTargetData<'a> {
 }
 
 impl<'a> MirrorPartitionResult<'a> {
-    pub fn of(standing: &'a MirrorStanding) -> Self {
-        let report = standing.report.as_ref();
-        let detail = standing.detail.as_ref();
+    /// Builds a successful result from a partition's status.
+    pub fn of/*>from_status*/(status: &'a MirrorStanding) -> Self {
+        let report = status.report.as_ref();
+        let detail = status.detail.as_ref();
         Self {
             error_code: ErrorCode::NONE,
             error_message: None,
-            role: standing.role as i8,
-            generation: standing.generation,
-            role_offset: standing.role_offset.0,
-            promotion_offset: standing.promotion_offset.map_or(-1, |offset| offset.0),
-            log_start: standing.log_start.0,
-            last_stable: standing.last_stable.0,
-            end: standing.end.0,
+            role: status.role as i8,
+            generation: status.generation,
+            role_offset: status.role_offset.0,
+            promotion_offset: status.promotion_offset.map_or(-1, |offset| offset.0),
+            log_start: status.log_start.0,
+            last_stable: status.last_stable.0,
+            end: status.end.0,
             report: report.map(|(report, _)| MirrorReportData::of(report)),
             report_age_ms: report.map_or(0, |(_, age)| millis(*age)),
             detail: detail.map(|(detail, _)| &detail[..]),
             detail_age_ms: detail.map_or(0, |(_, age)| millis(*age)),
-            level_age_ms: match standing.last_level {
+            level_age_ms: match status.last_level {
                 LastLevel::Unknown => -1,
                 LastLevel::Never => NEVER_LEVEL,
                 LastLevel::Ago(age) => optional_millis(Some(age)),
             },
-            promotion_age_ms: optional_millis(standing.promotion_age),
-            hold_from: standing.hold.map_or(-1, |hold| hold.from.0),
-            hold_state: standing.hold.map_or(0, |hold| hold.state as i8),
+            promotion_age_ms: optional_millis(status.promotion_age),
+            hold_from: status.hold.map_or(-1, |hold| hold.from.0),
+            hold_state: status.hold.map_or(0, |hold| hold.state as i8),
         }
     }
 
-    /// Ignores the error code. `None` if the role or the report's state is not known.
-    pub fn to_standing(&self) -> Option<MirrorStanding> {
+    /// Converts back to a status, and ignores the error code. Returns `None` for an unknown role or
+    /// report state.
+    pub fn to_standing/*>to_status*/(&self) -> Option<MirrorStanding> {
         let report = match &self.report {
             Some(report) => Some(report.to_report()?),
             None => None,
@@ -328,7 +373,8 @@ impl<'a> MirrorPartitionResult<'a> {
     }
 }
 
-fn offset(number: i64) -> Option<Offset> {
+/// Converts an offset field, in which a negative number means none.
+fn offset/*>decode_offset*/(number: i64) -> Option<Offset> {
     (number >= 0).then_some(Offset(number))
 }
 
@@ -336,17 +382,20 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Converts a duration to milliseconds, with -1 for none.
 fn optional_millis(duration: Option<Duration>) -> i64 {
-    duration.map_or(-1, |known| {
-        i64::try_from(known.as_millis()).unwrap_or(i64::MAX)
+    duration.map_or(-1, |time| {
+        i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
     })
 }
 
-fn duration(millis: i64) -> Option<Duration> {
+/// Converts a field in milliseconds, in which a negative number means none.
+fn duration/*>decode_duration*/(millis: i64) -> Option<Duration> {
     u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
-fn cut(message: &str) -> &str {
+/// Shortens a report's message to the maximum length, at a character boundary.
+fn cut/*>truncate_message*/(message: &str) -> &str {
     let mut ends = (0..=message.len().min(MirrorReport::MESSAGE_BYTES_MAX)).rev();
     ends.find_map(|end| message.get(..end)).unwrap_or_default()
 }

@@ -9,13 +9,16 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request MirrorOffsets => MirrorOffsetsResponse<'a>;
 
-    /// Goes to the group's coordinator. A request without commits and notes reads the group.
+    /// Conditionally writes a group's offsets and the mirror's notes, at the group's coordinator. A
+    /// request without commits and notes reads them.
     MirrorOffsetsRequest<'a> {
         group_id: &'a str [0..],
         commits: Array<'a, MirrorOffsetsCommit<'a>> [0..],
         notes: Array<'a, MirrorOffsetsNoteChange<'a>> [0..],
     }
 
+    /// An offset commit that applies only if the target's revision and the current offset are as
+    /// expected.
     MirrorOffsetsCommit<'a> {
         topic_id: TopicId [0..],
         partition: i32 [0..],
@@ -23,12 +26,12 @@ message! {
         revision: u32 [0..],
         /// The offset that the group must have; -1 for none.
         expected: i64 [0..] = -1,
-        /// -1 deletes the offset.
+        /// The new offset, or -1 to delete it.
         offset: i64 [0..] = -1,
         metadata: &'a str [0..],
     }
 
-    /// A compare-and-set. No bytes stand for no note.
+    /// A compare-and-set of the mirror's note on one partition. Empty bytes mean no note.
     MirrorOffsetsNoteChange<'a> {
         topic_id: TopicId [0..],
         partition: i32 [0..],
@@ -42,24 +45,26 @@ message! {
 
     MirrorOffsetsResponse<'a> {
         throttle_time_ms: i32 [0..],
-        /// `UNSUPPORTED_VERSION` below feature level 7.
+        /// The error of the whole request. It is `UNSUPPORTED_VERSION` below feature level 7.
         error_code: ErrorCode [0..],
         /// The number of commits and notes whose conditions did not hold.
         skipped_count: u32 [0..],
-        /// Only in the answer to a read, as are the notes.
+        /// The group's offsets. Like the notes, they are sent only in response to a read.
         offsets: Array<'a, MirrorOffsetsOffset<'a>> [0..],
         notes: Array<'a, MirrorOffsetsNote<'a>> [0..],
     }
 
+    /// A committed offset, with its origin.
     MirrorOffsetsOffset<'a> {
         topic: &'a str [0..],
         partition: i32 [0..],
         offset: i64 [0..],
         metadata: &'a str [0..],
-        /// See [`OffsetAuthor`].
+        /// The number of an [`OffsetAuthor`].
         author: i8 [0..],
     }
 
+    /// The mirror's stored note on one partition of the group.
     MirrorOffsetsNote<'a> {
         topic: &'a str [0..],
         partition: i32 [0..],
@@ -81,15 +86,16 @@ pub enum OffsetAuthor {
 }
 
 impl OffsetAuthor {
-    pub fn of_number(number: i8) -> Option<Self> {
-        let all = [Self::Unknown, Self::Mirror, Self::Client, Self::EarlierRole];
-        all.get(usize::try_from(number).ok()?).copied()
+    /// Decodes the `author` field. Returns `None` for an unknown number.
+    pub fn of_number/*>from_number*/(number: i8) -> Option<Self> {
+        let authors = [Self::Unknown, Self::Mirror, Self::Client, Self::EarlierRole];
+        authors.get(usize::try_from(number).ok()?).copied()
     }
 }
 
 impl MirrorOffsetsRequest<'_> {
-    /// The most commits and notes of one request, together. Each becomes a record that repeats the
-    /// group's id.
+    /// The maximum number of commits and notes in one request, together. Each becomes a record that
+    /// repeats the group's id.
     pub const PARTS_MAX: usize = 1_000;
     pub const NOTE_BYTES_MAX: usize = 512;
 }

@@ -8,16 +8,22 @@ use corelog_base::{
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
 
-const SET_PATTERN: i8 = 1;
-const REMOVE_PATTERN: i8 = 2;
-const EXCLUDE: i8 = 3;
-const INCLUDE: i8 = 4;
-const FOLLOW_SETTINGS: i8 = 5;
+/// The `kind` that encodes [`PairChange::SetPattern`].
+const SET_PATTERN/*>KIND_SET_PATTERN*/: i8 = 1;
+/// The `kind` that encodes [`PairChange::RemovePattern`].
+const REMOVE_PATTERN/*>KIND_REMOVE_PATTERN*/: i8 = 2;
+/// The `kind` that encodes [`PairChange::Exclude`].
+const EXCLUDE/*>KIND_EXCLUDE*/: i8 = 3;
+/// The `kind` that encodes [`PairChange::Include`].
+const INCLUDE/*>KIND_INCLUDE*/: i8 = 4;
+/// The `kind` that encodes [`PairChange::FollowSettings`].
+const FOLLOW_SETTINGS/*>KIND_FOLLOW_SETTINGS*/: i8 = 5;
 
 message! {
     request MirrorPair => MirrorPairResponse<'a>;
 
-    /// The broker makes the changes before it reads.
+    /// Changes and reads the patterns, exclusions and source settings of a pair of mirrored
+    /// clusters. The changes are applied first.
     MirrorPairRequest<'a> {
         timeout_ms: i32 [0..] = 60_000,
         changes: Array<'a, PairChangeData<'a>> [0..],
@@ -26,7 +32,7 @@ message! {
         topics: Array<'a, &'a str> [0..],
     }
 
-    /// See [`PairChange`]. Each kind leaves the fields of the others at their defaults.
+    /// The wire form of [`PairChange`]. Fields that its kind doesn't use keep their defaults.
     PairChangeData<'a> {
         kind: i8 [0..],
         pattern: PairPatternData<'a> [0..],
@@ -38,24 +44,28 @@ message! {
         replaces_overrides: bool [0..],
     }
 
+    /// A pattern of mirrored topics, with the matching topics that are not being mirrored.
     PairPatternData<'a> {
         source_cluster: &'a str [0..],
         pattern: &'a str [0..],
         unmirrored: Array<'a, UnmirroredTopicData<'a>> [0..],
     }
 
+    /// The wire form of [`UnmirroredTopic`]: a topic that is not being mirrored, with reason and
+    /// remedy.
     UnmirroredTopicData<'a> {
         topic: &'a str [0..],
         message: &'a str [0..],
         remedy: &'a str [0..],
     }
 
+    /// A setting to apply to a mirror topic.
     PairValueData<'a> {
         key: &'a str [0..],
         value: &'a str [0..],
     }
 
-    /// See [`SourceSetting`].
+    /// The wire form of [`SourceSetting`]: one setting of a mirror's source topic.
     SourceSettingData<'a> {
         key: &'a str [0..],
         value: &'a str [0..],
@@ -67,13 +77,14 @@ message! {
 message! {
     response MirrorPair;
 
-    /// `changes` and `topics` have the order of the request.
+    /// The results of MirrorPair. `changes` and `topics` are in request order.
     MirrorPairResponse<'a> {
         throttle_time_ms: i32 [0..],
-        /// Of the whole request, which then has changed nothing.
+        /// The error of the whole request. If it is set, nothing was changed.
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
-        /// False below the feature level at which a cluster stores these facts.
+        /// Whether the cluster's feature level lets it store patterns, exclusions and source
+        /// settings.
         stores_facts: bool [0..],
         changes: Array<'a, PairChangeResult<'a>> [0..],
         patterns: Array<'a, PairPatternData<'a>> [0..],
@@ -85,9 +96,10 @@ message! {
         error_message: Option<&'a str> [0..] nullable [0..],
     }
 
+    /// The exclusion and the source settings of one requested topic.
     PairTopicResult<'a> {
         error_code: ErrorCode [0..],
-        /// See [`Exclusion::to_parts`].
+        /// The reason for the topic's exclusion, as [`Exclusion::to_parts`] encodes it.
         exclusion: i8 [0..],
         excluded_source: TopicId [0..],
         source_settings: Array<'a, SourceSettingData<'a>> [0..],
@@ -95,32 +107,33 @@ message! {
 }
 
 impl MirrorPairRequest<'_> {
-    /// The most changes, and the most topics, of one request.
+    /// The maximum number of changes, and of topics, in one request.
     pub const PARTS_MAX: usize = 500;
 }
 
 impl<'a> PairChangeData<'a> {
-    /// An exclusion is sent as [`Exclusion::Requested`]: only the controller records deletions.
-    pub fn of(change: &'a PairChange) -> Self {
-        let of_pattern = |kind, pattern| Self {
+    /// Converts a change. Any exclusion is sent as [`Exclusion::Requested`], because only the
+    /// controller records deletions.
+    pub fn of/*>from_change*/(change: &'a PairChange) -> Self {
+        let pattern_change = |kind, pattern| Self {
             kind,
             pattern,
             ..Default::default()
         };
-        let of_topic = |kind, topic: &'a str| Self {
+        let topic_change = |kind, topic: &'a str| Self {
             kind,
             topic,
             ..Default::default()
         };
         match change {
             PairChange::SetPattern(pattern, unmirrored) => {
-                of_pattern(SET_PATTERN, PairPatternData::of(pattern, unmirrored))
+                pattern_change(SET_PATTERN, PairPatternData::of(pattern, unmirrored))
             }
             PairChange::RemovePattern(pattern) => {
-                of_pattern(REMOVE_PATTERN, PairPatternData::of(pattern, &[]))
+                pattern_change(REMOVE_PATTERN, PairPatternData::of(pattern, &[]))
             }
-            PairChange::Exclude(topic, _) => of_topic(EXCLUDE, topic),
-            PairChange::Include(topic) => of_topic(INCLUDE, topic),
+            PairChange::Exclude(topic, _) => topic_change(EXCLUDE, topic),
+            PairChange::Include(topic) => topic_change(INCLUDE, topic),
             PairChange::FollowSettings(update) => Self {
                 source: update.source,
                 revision: update.revision,
@@ -129,12 +142,12 @@ impl<'a> PairChangeData<'a> {
                     .collect(),
                 source_settings: SourceSettingData::of_all(&update.source_settings),
                 replaces_overrides: update.replaces_overrides,
-                ..of_topic(FOLLOW_SETTINGS, &update.topic)
+                ..topic_change(FOLLOW_SETTINGS, &update.topic)
             },
         }
     }
 
-    /// `None` if the kind is not known.
+    /// Converts back to a change. Returns `None` for an unknown kind.
     pub fn to_change(&self) -> Option<PairChange> {
         let topic = self.topic.to_owned();
         let (pattern, unmirrored) = self.pattern.to_pattern();
@@ -148,7 +161,7 @@ impl<'a> PairChangeData<'a> {
                 source: self.source,
                 revision: self.revision,
                 values: (self.values.iter())
-                    .map(|one| (one.key.to_owned(), one.value.to_owned()))
+                    .map(|entry| (entry.key.to_owned(), entry.value.to_owned()))
                     .collect_tree(),
                 source_settings: SourceSettingData::to_settings(&self.source_settings),
                 replaces_overrides: self.replaces_overrides,
@@ -159,11 +172,12 @@ impl<'a> PairChangeData<'a> {
 }
 
 impl<'a> PairPatternData<'a> {
-    pub fn of(pattern: &'a PairPattern, unmirrored: &'a [UnmirroredTopic]) -> Self {
-        let unmirrored = unmirrored.iter().map(|one| UnmirroredTopicData {
-            topic: &one.topic,
-            message: &one.message,
-            remedy: &one.remedy,
+    /// Converts a pattern and its unmirrored topics, and borrows their strings.
+    pub fn of/*>from_pattern*/(pattern: &'a PairPattern, unmirrored: &'a [UnmirroredTopic]) -> Self {
+        let unmirrored = unmirrored.iter().map(|entry| UnmirroredTopicData {
+            topic: &entry.topic,
+            message: &entry.message,
+            remedy: &entry.remedy,
         });
         Self {
             source_cluster: &pattern.source_cluster,
@@ -172,40 +186,43 @@ impl<'a> PairPatternData<'a> {
         }
     }
 
+    /// Converts back to an owned pattern and its unmirrored topics.
     pub fn to_pattern(&self) -> (PairPattern, Vec<UnmirroredTopic>) {
         let pattern = PairPattern {
             source_cluster: self.source_cluster.to_owned(),
             pattern: self.pattern.to_owned(),
         };
-        let unmirrored = self.unmirrored.iter().map(|one| UnmirroredTopic {
-            topic: one.topic.to_owned(),
-            message: one.message.to_owned(),
-            remedy: one.remedy.to_owned(),
+        let unmirrored = self.unmirrored.iter().map(|entry| UnmirroredTopic {
+            topic: entry.topic.to_owned(),
+            message: entry.message.to_owned(),
+            remedy: entry.remedy.to_owned(),
         });
         (pattern, unmirrored.collect())
     }
 }
 
 impl<'a> SourceSettingData<'a> {
-    pub fn of_all(settings: &'a SourceSettings) -> Array<'a, Self> {
-        let each = settings.iter().map(|(key, setting)| Self {
+    /// Converts a map of source settings to an array, in key order.
+    pub fn of_all/*>from_settings*/(settings: &'a SourceSettings) -> Array<'a, Self> {
+        let entries = settings.iter().map(|(key, setting)| Self {
             key,
             value: &setting.value,
             last_followed: &setting.last_followed,
             is_overridden: setting.is_overridden,
         });
-        each.collect()
+        entries.collect()
     }
 
-    pub fn to_settings(all: &Array<'a, Self>) -> SourceSettings {
-        let each = all.iter().map(|one| {
+    /// Converts an array back to a map of source settings.
+    pub fn to_settings(array: &Array<'a, Self>) -> SourceSettings {
+        let entries = array.iter().map(|entry| {
             let setting = SourceSetting {
-                value: one.value.to_owned(),
-                last_followed: one.last_followed.to_owned(),
-                is_overridden: one.is_overridden,
+                value: entry.value.to_owned(),
+                last_followed: entry.last_followed.to_owned(),
+                is_overridden: entry.is_overridden,
             };
-            (one.key.to_owned(), setting)
+            (entry.key.to_owned(), setting)
         });
-        each.collect_tree()
+        entries.collect_tree()
     }
 }

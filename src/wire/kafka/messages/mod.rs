@@ -1,5 +1,6 @@
-//! The tables, one file an API. Names, types, version ranges, defaults and tags are those of
-//! Apache Kafka 4.x; structures whose names Kafka uses twice carry their API's name here.
+//! The message definitions, one file per API. Names, types, version ranges, defaults and tags are
+//! those of Apache Kafka 4.x. Where Kafka uses a structure's name twice, the name here includes the
+//! API's.
 
 mod acls;
 mod add_offsets_to_txn;

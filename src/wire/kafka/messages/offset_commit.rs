@@ -1,4 +1,4 @@
-//! OffsetCommit. Versions 0 and 1 kept offsets elsewhere and are not known here.
+//! OffsetCommit. Versions 0 and 1 kept offsets elsewhere and are not supported.
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
@@ -7,13 +7,15 @@ use corelog_base::TopicId;
 message! {
     request OffsetCommit => OffsetCommitResponse<'a>;
 
+    /// Stores a group's offsets.
     OffsetCommitRequest<'a> {
         group_id: &'a str [0..],
-        /// -1 commits from outside of the group's generations.
+        /// The classic generation or the member epoch, or -1 for a commit without membership.
         generation_id_or_member_epoch: i32 [1..] = -1,
         member_id: &'a str [1..],
         group_instance_id: Option<&'a str> [7..] nullable [7..],
-        /// -1 leaves it to the broker, which is all that later versions can say.
+        /// How long to keep the offsets, or -1 for the broker's setting, which later versions
+        /// always use.
         retention_time_ms: i64 [2..=4] = -1,
         topics: Array<'a, OffsetCommitRequestTopic<'a>> [0..],
     }
@@ -27,7 +29,7 @@ message! {
     OffsetCommitRequestPartition<'a> {
         partition_index: i32 [0..],
         committed_offset: i64 [0..],
-        /// -1 is unknown.
+        /// The leader epoch of the last consumed record, or -1 if unknown.
         committed_leader_epoch: i32 [6..] = -1,
         committed_metadata: Option<&'a str> [0..] nullable [0..],
     }

@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request OffsetDelete => OffsetDeleteResponse<'a>;
 
+    /// Deletes a group's committed offsets for some partitions.
     OffsetDeleteRequest<'a> {
         group_id: &'a str [0..],
         topics: Array<'a, OffsetDeleteRequestTopic<'a>> [0..],

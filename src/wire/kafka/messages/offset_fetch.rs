@@ -1,4 +1,4 @@
-//! OffsetFetch. Version 0 asked for offsets kept elsewhere and is not known here.
+//! OffsetFetch. Version 0 read offsets that were kept elsewhere and is not supported.
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
@@ -7,13 +7,15 @@ use corelog_base::TopicId;
 message! {
     request OffsetFetch => OffsetFetchResponse<'a>;
 
+    /// Reads the committed offsets of one group or, from version 8, of several.
     OffsetFetchRequest<'a> {
         group_id: &'a str [0..=7],
-        /// Null asks for all; at version 1, which has no null, an empty list says none.
+        /// The partitions to read, or null for all. Version 1 has no null, and an empty list means
+        /// none.
         topics: Option<Array<'a, OffsetFetchRequestTopic<'a>>> [0..=7] nullable [2..=7]
             = Some(Array::EMPTY),
         groups: Array<'a, OffsetFetchRequestGroup<'a>> [8..],
-        /// Refuses a partition of whose offset a transaction has yet to decide.
+        /// Whether a partition gets an error while an open transaction has a pending offset for it.
         require_stable: bool [7..],
     }
 
@@ -25,9 +27,9 @@ message! {
     OffsetFetchRequestGroup<'a> {
         group_id: &'a str [8..],
         member_id: Option<&'a str> [9..] nullable [9..],
-        /// -1 asks without being a member.
+        /// The member's epoch, or -1 for a request without membership.
         member_epoch: i32 [9..] = -1,
-        /// Null asks for all.
+        /// The partitions to read, or null for all.
         topics: Option<Array<'a, OffsetFetchRequestTopics<'a>>> [8..] nullable [8..],
     }
 
@@ -55,7 +57,7 @@ message! {
 
     OffsetFetchResponsePartition<'a> {
         partition_index: i32 [0..=7],
-        /// -1 if there is none.
+        /// The committed offset, or -1 if there is none.
         committed_offset: i64 [0..=7],
         committed_leader_epoch: i32 [5..=7] = -1,
         metadata: Option<&'a str> [0..=7] nullable [0..=7],
@@ -76,7 +78,7 @@ message! {
 
     OffsetFetchResponsePartitions<'a> {
         partition_index: i32 [8..],
-        /// -1 if there is none.
+        /// The committed offset, or -1 if there is none.
         committed_offset: i64 [8..],
         committed_leader_epoch: i32 [8..] = -1,
         metadata: Option<&'a str> [8..] nullable [8..],

@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch (KIP-320): where an epoch ended.
+//! OffsetForLeaderEpoch (KIP-320).
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
@@ -6,8 +6,10 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request OffsetForLeaderEpoch => OffsetForLeaderEpochResponse<'a>;
 
+    /// Requests the offset at which a leader epoch ended, to detect log truncation.
     OffsetForLeaderEpochRequest<'a> {
-        /// -1 for a consumer; -2 for a tool that may see all.
+        /// The broker id of a follower, -1 for a consumer, or -2 for a tool that may see all
+        /// offsets.
         replica_id: i32 [3..] = -2,
         topics: Array<'a, OffsetForLeaderTopic<'a>> [0..],
     }

@@ -1,4 +1,4 @@
-//! Produce. Versions 0 to 2 carry older record formats and are not known here.
+//! Produce. Versions 0 to 2 carry older record formats and are not supported.
 
 use super::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::kafka::table::message;
@@ -8,9 +8,11 @@ use corelog_base::TopicId;
 message! {
     request Produce => ProduceResponse<'a>;
 
+    /// Appends record batches to partitions.
     ProduceRequest<'a> @inline {
         transactional_id: Option<&'a str> [3..] nullable [3..],
-        /// -1 all in-sync replicas, 0 no answer, 1 the leader.
+        /// The acknowledgements to wait for: -1 all in-sync replicas, 1 the leader, 0 none and no
+        /// response.
         acks: i16 [0..],
         timeout_ms: i32 [0..],
         topic_data: Array<'a, TopicProduceData<'a>> [0..],
@@ -48,9 +50,9 @@ message! {
     PartitionProduceResponse<'a> {
         index: i32 [0..],
         error_code: ErrorCode [0..],
-        /// Of the first record; -1 with an error.
+        /// The offset of the first record, or -1 after an error.
         base_offset: i64 [0..],
-        /// -1 unless the topic stamps its own time.
+        /// The broker's timestamp if the topic uses the log append time, and otherwise -1.
         log_append_time_ms: i64 [2..] = -1,
         log_start_offset: i64 [5..] = -1,
         record_errors: Array<'a, BatchIndexAndErrorMessage<'a>> [8..],
@@ -60,7 +62,7 @@ message! {
         }
     }
 
-    /// A record that made its batch be refused.
+    /// A record that caused its batch to be rejected.
     BatchIndexAndErrorMessage<'a> {
         batch_index: i32 [8..],
         batch_index_error_message: Option<&'a str> [8..] nullable [8..],

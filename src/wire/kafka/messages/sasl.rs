@@ -6,7 +6,8 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request SaslHandshake => SaslHandshakeResponse<'a>;
 
-    /// After version 0 the tokens are bare, each behind its length. After version 1 they travel in SaslAuthenticate.
+    /// Selects a SASL mechanism. After version 0, the tokens follow as bare length-prefixed frames.
+    /// After version 1, they are sent in SaslAuthenticate.
     SaslHandshakeRequest<'a> {
         mechanism: &'a str [0..],
     }
@@ -24,7 +25,7 @@ message! {
 message! {
     request SaslAuthenticate => SaslAuthenticateResponse<'a>;
 
-    /// It may hold a password: never log it.
+    /// Carries one SASL token of the client. It may contain a password, so never log it.
     SaslAuthenticateRequest<'a> {
         auth_bytes: &'a [u8] [0..],
     }
@@ -37,7 +38,8 @@ message! {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         auth_bytes: &'a [u8] [0..],
-        /// When the client must have logged in again (KIP-368); 0 for never.
+        /// The time within which the client must log in again (KIP-368), or 0 if the session never
+        /// expires.
         session_lifetime_ms: i64 [1..],
     }
 }

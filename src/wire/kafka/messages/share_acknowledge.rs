@@ -1,4 +1,4 @@
-//! ShareAcknowledge (KIP-932). Version 0 was a preview and is not known here.
+//! ShareAcknowledge (KIP-932). Version 0 was a preview and is not supported.
 
 use super::{AcknowledgementBatch, LeaderIdAndEpoch, NodeEndpoint};
 use crate::kafka::table::message;
@@ -8,12 +8,14 @@ use corelog_base::TopicId;
 message! {
     request ShareAcknowledge => ShareAcknowledgeResponse<'a>;
 
+    /// Acknowledges records that a share consumer has acquired.
     ShareAcknowledgeRequest<'a> {
         group_id: Option<&'a str> [0..] nullable [0..],
         member_id: Option<&'a str> [0..] nullable [0..],
-        /// 0 opens a session, -1 closes it, and each request between is one more than the last.
+        /// The session's epoch, which increases by 1 per request. 0 opens a session, and -1 closes
+        /// it.
         share_session_epoch: i32 [0..],
-        /// Some acknowledgements renew.
+        /// Whether any acknowledgement renews an acquisition lock.
         is_renew_ack: bool [2..],
         topics: Array<'a, ShareAcknowledgeTopic<'a>> [0..],
     }

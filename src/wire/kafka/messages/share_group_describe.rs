@@ -1,4 +1,4 @@
-//! ShareGroupDescribe (KIP-932). Version 0 was a preview and is not known here.
+//! ShareGroupDescribe (KIP-932). Version 0 was a preview and is not supported.
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
@@ -7,6 +7,7 @@ use corelog_base::TopicId;
 message! {
     request ShareGroupDescribe => ShareGroupDescribeResponse<'a>;
 
+    /// Requests the state, members and assignments of share groups.
     ShareGroupDescribeRequest<'a> {
         group_ids: Array<'a, &'a str> [0..],
         include_authorized_operations: bool [0..],
@@ -25,13 +26,13 @@ message! {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         group_id: &'a str [0..],
-        /// `Dead`, with no error before version 6, if there is no such group.
+        /// The group's state, such as `Stable`.
         group_state: &'a str [0..],
         group_epoch: i32 [0..],
         assignment_epoch: i32 [0..],
         assignor_name: &'a str [0..],
         members: Array<'a, ShareGroupDescribeMember<'a>> [0..],
-        /// A bit set of operations; `i32::MIN` if not asked for.
+        /// A bit set of the operations that the client may perform; `i32::MIN` if not requested.
         authorized_operations: i32 [0..] = i32::MIN,
     }
 

@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat (KIP-932). Version 0 was a preview and is not known here.
+//! ShareGroupHeartbeat (KIP-932). Version 0 was a preview and is not supported.
 
 use crate::kafka::table::{message, nullable_structure};
 use crate::kafka::{Array, ErrorCode};
@@ -7,14 +7,15 @@ use corelog_base::TopicId;
 message! {
     request ShareGroupHeartbeat => ShareGroupHeartbeatResponse<'a>;
 
+    /// Joins, stays in or leaves a share group. The response carries the assignment.
     ShareGroupHeartbeatRequest<'a> {
         group_id: &'a str [0..],
-        /// Made by the member.
+        /// The id that the member has generated.
         member_id: &'a str [0..],
-        /// 0 joins, -1 leaves.
+        /// The member's epoch. 0 joins, and -1 leaves.
         member_epoch: i32 [0..],
         rack_id: Option<&'a str> [0..] nullable [0..],
-        /// Null if they have not changed.
+        /// The subscribed topics, or null if unchanged.
         subscribed_topic_names: Option<Array<'a, &'a str>> [0..] nullable [0..],
     }
 }
@@ -29,7 +30,7 @@ message! {
         member_id: Option<&'a str> [0..] nullable [0..],
         member_epoch: i32 [0..],
         heartbeat_interval_ms: i32 [0..],
-        /// Null if it has not changed.
+        /// The member's new assignment, or null if unchanged.
         assignment: Option<ShareGroupHeartbeatAssignment<'a>> [0..] nullable [0..],
     }
 

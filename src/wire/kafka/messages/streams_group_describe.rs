@@ -1,4 +1,5 @@
-//! StreamsGroupDescribe (KIP-1071). Version 1 has a text of the topology (KIP-1331) and the assignor's name.
+//! StreamsGroupDescribe (KIP-1071). Version 1 adds a description of the topology (KIP-1331) and the
+//! assignor's name.
 
 use super::common::KeyValue;
 use super::{StreamsEndpoint, StreamsTaskIds, StreamsTaskOffset, StreamsTopicInfo};
@@ -8,6 +9,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request StreamsGroupDescribe => StreamsGroupDescribeResponse<'a>;
 
+    /// Requests the state, topology, members and tasks of streams groups.
     StreamsGroupDescribeRequest<'a> {
         group_ids: Array<'a, &'a str> [0..],
         include_authorized_operations: bool [0..],
@@ -32,17 +34,17 @@ message! {
         assignment_epoch: i32 [0..],
         topology: Option<DescribedStreamsTopology<'a>> [0..] nullable [0..],
         members: Array<'a, StreamsGroupDescribeMember<'a>> [0..],
-        /// A bit set of operations; `i32::MIN` if not asked for.
+        /// A bit set of the operations that the client may perform; `i32::MIN` if not requested.
         authorized_operations: i32 [0..] = i32::MIN,
         topology_description: Option<StreamsTopologyDescription<'a>> [1..] nullable [1..],
-        /// 0 was not asked for, 1 is not stored, 2 could not be read, 3 is there.
+        /// The description's status: 0 not requested, 1 not stored, 2 unreadable, 3 included.
         topology_description_status: i8 [1..],
         assignor_name: Option<&'a str> [1..] nullable [1..],
     }
 
     DescribedStreamsTopology<'a> {
         epoch: i32 [0..],
-        /// Null while topics are missing.
+        /// The subtopologies, or null while topics are missing.
         subtopologies: Option<Array<'a, DescribedStreamsSubtopology<'a>>> [0..] nullable [0..],
     }
 
@@ -90,7 +92,7 @@ message! {
 
     StreamsTopologyDescriptionNode<'a> {
         name: &'a str [1..],
-        /// 1 reads topics, 2 processes, 3 writes to a topic.
+        /// The node's type: 1 source, 2 processor, 3 sink.
         node_type: i8 [1..],
         source_topics: Array<'a, &'a str> [1..],
         sink_topic: Option<&'a str> [1..] nullable [1..],

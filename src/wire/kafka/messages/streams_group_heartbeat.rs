@@ -7,32 +7,34 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request StreamsGroupHeartbeat => StreamsGroupHeartbeatResponse<'a>;
 
+    /// Joins, stays in or leaves a streams group. The response carries the member's tasks.
     StreamsGroupHeartbeatRequest<'a> {
         group_id: &'a str [0..],
-        /// Made by the member.
+        /// The id that the member has generated.
         member_id: &'a str [0..],
-        /// 0 joins, -1 leaves, -2 leaves as a static member that comes back.
+        /// The member's epoch. 0 joins, -1 leaves, and -2 leaves as a static member that will
+        /// return.
         member_epoch: i32 [0..],
-        /// Of the endpoints that the member knows.
+        /// The epoch of the endpoint information that the member last received.
         endpoint_information_epoch: i32 [0..],
         instance_id: Option<&'a str> [0..] nullable [0..],
         rack_id: Option<&'a str> [0..] nullable [0..],
-        /// -1 if it has not changed.
+        /// The time that the member may take to revoke tasks, or -1 if unchanged.
         rebalance_timeout_ms: i32 [0..] = -1,
-        /// Only said by a member that joins.
+        /// The application's topology. Only a joining member sends it.
         topology: Option<StreamsTopology<'a>> [0..] nullable [0..],
-        /// What the member has; null if it has not changed.
+        /// The active tasks that the member owns, or null if unchanged.
         active_tasks: Option<Array<'a, StreamsTaskIds<'a>>> [0..] nullable [0..],
         standby_tasks: Option<Array<'a, StreamsTaskIds<'a>>> [0..] nullable [0..],
         warmup_tasks: Option<Array<'a, StreamsTaskIds<'a>>> [0..] nullable [0..],
-        /// Of the program that the member is a thread of.
+        /// The id of the Streams instance in which the member is a thread.
         process_id: Option<&'a str> [0..] nullable [0..],
         user_endpoint: Option<StreamsEndpoint<'a>> [0..] nullable [0..],
         client_tags: Option<Array<'a, KeyValue<'a>>> [0..] nullable [0..],
-        /// How far the state of tasks is restored: sums over their changelogs.
+        /// The restore progress of each task, as the sum of its changelog offsets.
         task_offsets: Option<Array<'a, StreamsTaskOffset<'a>>> [0..] nullable [0..],
         task_end_offsets: Option<Array<'a, StreamsTaskOffset<'a>>> [0..] nullable [0..],
-        /// Every member of the group is to stop.
+        /// Whether all members of the group are to shut down.
         shutdown_application: bool [0..],
     }
 
@@ -51,18 +53,20 @@ message! {
         copartition_groups: Array<'a, StreamsCopartitionGroup<'a>> [0..],
     }
 
-    /// Topics that must have as many partitions as each other: places in the lists of the subtopology.
+    /// Topics that must have the same number of partitions, as indexes into the subtopology's
+    /// lists.
     StreamsCopartitionGroup<'a> {
         source_topics: Array<'a, i16> [0..],
         source_topic_regex: Array<'a, i16> [0..],
         repartition_source_topics: Array<'a, i16> [0..],
     }
 
+    /// An internal changelog or repartition topic of a topology.
     StreamsTopicInfo<'a> {
         name: &'a str [0..],
-        /// 0 if it follows from other topics.
+        /// The number of partitions, or 0 if it is derived from other topics.
         partitions: i32 [0..],
-        /// 0 for the broker's default.
+        /// The replication factor, or 0 for the broker's default.
         replication_factor: i16 [0..],
         topic_configs: Array<'a, KeyValue<'a>> [0..],
     }
@@ -78,7 +82,7 @@ message! {
         offset: i64 [0..],
     }
 
-    /// Where a program answers queries of its state.
+    /// The address at which a Streams instance serves interactive queries.
     StreamsEndpoint<'a> {
         host: &'a str [0..],
         port: u16 [0..],
@@ -99,14 +103,14 @@ message! {
         task_offset_interval_ms: i32 [0..],
         acceptable_recovery_lag: i64 [1..] = -1,
         status: Option<Array<'a, StreamsGroupStatus<'a>>> [0..] nullable [0..] = Some(Array::default()),
-        /// Null if they have not changed.
+        /// The assigned active tasks, or null if unchanged.
         active_tasks: Option<Array<'a, StreamsTaskIds<'a>>> [0..] nullable [0..],
         standby_tasks: Option<Array<'a, StreamsTaskIds<'a>>> [0..] nullable [0..],
         warmup_tasks: Option<Array<'a, StreamsTaskIds<'a>>> [0..] nullable [0..],
-        /// The member is to send a text of its topology (KIP-1331).
+        /// Whether the member must send a description of its topology (KIP-1331).
         topology_description_required: bool [1..],
         endpoint_information_epoch: i32 [0..],
-        /// Null if it has not changed.
+        /// The partitions that each endpoint serves, or null if unchanged.
         partitions_by_user_endpoint: Option<Array<'a, StreamsEndpointPartitions<'a>>> [0..]
             nullable [0..],
     }
@@ -116,7 +120,7 @@ message! {
         status_detail: &'a str [0..],
     }
 
-    /// One entry per member.
+    /// One member's endpoint, and the partitions that it serves.
     StreamsEndpointPartitions<'a> {
         user_endpoint: StreamsEndpoint<'a> [0..],
         active_partitions: Array<'a, StreamsTopicPartitions<'a>> [0..],

@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request StreamsGroupTopologyDescriptionUpdate => StreamsGroupTopologyDescriptionUpdateResponse<'a>;
 
+    /// Sends the description of a streams group's topology to its coordinator (KIP-1331).
     StreamsGroupTopologyDescriptionUpdateRequest<'a> {
         group_id: &'a str [0..],
         member_id: &'a str [0..],
@@ -13,6 +14,7 @@ message! {
         topology_description: PushedTopology<'a> [0..],
     }
 
+    /// A topology description as a member sends it.
     PushedTopology<'a> {
         subtopologies: Array<'a, PushedSubtopology<'a>> [0..],
         global_stores: Array<'a, PushedGlobalStore<'a>> [0..],
@@ -30,7 +32,7 @@ message! {
 
     PushedTopologyNode<'a> {
         name: &'a str [0..],
-        /// 1 source, 2 processor, 3 sink.
+        /// The node's type: 1 source, 2 processor, 3 sink.
         node_type: i8 [0..],
         source_topics: Array<'a, &'a str> [0..],
         sink_topic: Option<&'a str> [0..] nullable [0..],

@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request SyncGroup => SyncGroupResponse<'a>;
 
+    /// Distributes the leader's assignment to the members of a classic group.
     SyncGroupRequest<'a> {
         group_id: &'a str [0..],
         generation_id: i32 [0..],
@@ -13,7 +14,7 @@ message! {
         group_instance_id: Option<&'a str> [3..] nullable [3..],
         protocol_type: Option<&'a str> [5..] nullable [5..],
         protocol_name: Option<&'a str> [5..] nullable [5..],
-        /// From the leader only; others send none.
+        /// The assignment of each member. Empty except in the leader's request.
         assignments: Array<'a, SyncGroupRequestAssignment<'a>> [0..],
     }
 

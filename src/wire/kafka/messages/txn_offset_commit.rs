@@ -8,6 +8,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request TxnOffsetCommit => TxnOffsetCommitResponse<'a>;
 
+    /// Commits a group's offsets as part of a transaction.
     TxnOffsetCommitRequest<'a> {
         transactional_id: &'a str [0..],
         group_id: &'a str [0..],

@@ -6,6 +6,7 @@ use crate::kafka::table::message;
 message! {
     request UnregisterBroker => UnregisterBrokerResponse<'a>;
 
+    /// Removes a broker from the cluster's metadata.
     UnregisterBrokerRequest {
         broker_id: i32 [0..],
     }

@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request UpdateFeatures => UpdateFeaturesResponse<'a>;
 
+    /// Changes the cluster's finalized feature levels.
     UpdateFeaturesRequest<'a> {
         timeout_ms: i32 [0..] = 60000,
         feature_updates: Array<'a, FeatureUpdateKey<'a>> [0..],
@@ -14,10 +15,10 @@ message! {
 
     FeatureUpdateKey<'a> {
         feature: &'a str [0..],
-        /// Below 1 the feature is to go.
+        /// The new feature level. A value below 1 removes the feature.
         max_version_level: i16 [0..],
         allow_downgrade: bool [0..=0],
-        /// 1 only up, 2 down without loss, 3 down with loss.
+        /// The allowed change: 1 upgrade only, 2 lossless downgrade, 3 lossy downgrade.
         upgrade_type: i8 [1..] = 1,
     }
 }

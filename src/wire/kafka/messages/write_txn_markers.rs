@@ -1,4 +1,4 @@
-//! WriteTxnMarkers, of coordinators, and of tools that end a hanging transaction.
+//! WriteTxnMarkers, which is sent by coordinators, and by tools that end a hanging transaction.
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
@@ -6,6 +6,7 @@ use crate::kafka::{Array, ErrorCode};
 message! {
     request WriteTxnMarkers => WriteTxnMarkersResponse<'a>;
 
+    /// Writes commit or abort markers to partitions.
     WriteTxnMarkersRequest<'a> {
         markers: Array<'a, WritableTxnMarker<'a>> [0..],
     }
@@ -13,11 +14,12 @@ message! {
     WritableTxnMarker<'a> {
         producer_id: i64 [0..],
         producer_epoch: i16 [0..],
-        /// Committed, or aborted.
+        /// True for a commit, false for an abort.
         transaction_result: bool [0..],
         topics: Array<'a, WritableTxnMarkerTopic<'a>> [0..],
         coordinator_epoch: i32 [0..],
-        /// 0 and 1 are the older protocol, 2 bumps the epoch each time (KIP-890).
+        /// The transaction protocol. Versions 0 and 1 are the older one, and 2 bumps the epoch per
+        /// transaction (KIP-890).
         transaction_version: i8 [2..],
     }
 
