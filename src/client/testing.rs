@@ -110,7 +110,7 @@ async fn serve(mut socket: TcpStream, cluster: MetadataResponse<'static>, reques
             tell_versions(&mut socket, &frame).await;
             continue;
         }
-        let encoded = match ApiKey::of(header.key) {
+        let encoded = match ApiKey::from_number(header.key) {
             Some(ApiKey::Metadata) => encode(ApiKey::Metadata, &header, &cluster),
             Some(ApiKey::Fetch) => encode(ApiKey::Fetch, &header, &nothing_new()),
             Some(ApiKey::Produce) => {

@@ -243,7 +243,7 @@ fn kafka_apis() {
         }
     };
     let apis = told.api_keys.iter().map(|api| {
-        let name = format!("{:?}", ApiKey::of(api.api_key).unwrap());
+        let name = format!("{:?}", ApiKey::from_number(api.api_key).unwrap());
         vec![
             api.api_key.to_string(),
             name,

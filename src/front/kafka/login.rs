@@ -40,7 +40,7 @@ impl Dialect for KafkaLogin {
         let key = frame
             .bytes
             .first_chunk()
-            .and_then(|key| ApiKey::of(i16::from_be_bytes(*key)));
+            .and_then(|key| ApiKey::from_number(i16::from_be_bytes(*key)));
         match key {
             Some(ApiKey::SaslHandshake) => {}
             Some(ApiKey::SaslAuthenticate) if is_logging_in => {}

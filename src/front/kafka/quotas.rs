@@ -68,7 +68,7 @@ fn identify/*>select_quota*/(session: &Session, frame_start: &[u8]) -> Option<Qu
     // An incomplete id may end in the middle of a character.
     let client_id = client_id.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     session.account().set_client_id(client_id);
-    match ApiKey::of(key)? {
+    match ApiKey::from_number(key)? {
         ApiKey::Produce | ApiKey::MirrorAppend => Some(QuotaKind::Produce),
         api if reads_records(api) => Some(QuotaKind::Fetch),
         // Versions that know THROTTLING_QUOTA_EXCEEDED get that error instead of waiting.

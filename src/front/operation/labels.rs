@@ -8,7 +8,7 @@ use crate::connection::ApiId;
 /// Returns the name of an API for metrics, or "Unknown". An API that both protocols have has the
 /// same name in both.
 pub fn api_name(api: ApiId) -> String {
-    let kafka = api.kafka_key().and_then(ApiKey::of);
+    let kafka = api.kafka_key().and_then(ApiKey::from_number);
     let native = api.native_number().and_then(Api::from_number);
     let kafka = kafka.map(|key| format!("{key:?}"));
     let name = kafka.or_else(|| native.map(|api| format!("{api:?}")));

@@ -105,7 +105,7 @@ async fn seeds(port: u16) -> Result<(Seeds, usize), String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src/wire/corpus");
     let mut seeds = Seeds::new();
     for api in served.api_keys.iter() {
-        let key = ApiKey::of(api.api_key).ok_or("an API without a name")?;
+        let key = ApiKey::from_number(api.api_key).ok_or("an API without a name")?;
         let bodies: BTreeMap<i16, Vec<u8>> =
             read_corpus(&folder.join(format!("{key:?}Request.hex")))
                 .into_iter()
