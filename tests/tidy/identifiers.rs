@@ -39,6 +39,8 @@ fn no_retired_identifiers() {
     check("identifiers use the field's words", findings);
 }
 
+/// Returns a finding for each use of a retired identifier in `source`, except in the names of
+/// tests.
 fn retired_identifiers(source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut is_test_name = false;
@@ -73,6 +75,7 @@ fn replacement_for(identifier: &str) -> Option<&'static str> {
         .find_map(|word| REPLACEMENTS.get(word).copied())
 }
 
+/// Converts an identifier of any case style to `snake_case`.
 fn snake_case(identifier: &str) -> String {
     let mut converted = String::new();
     let mut follows_lowercase = false;

@@ -1,41 +1,43 @@
-//! The rules of style that can be checked. Each test is one rule; it names every place that breaks
-//! it. What is exempt is listed in `exempt.rs`, with its reason.
+//! The style rules that can be checked automatically. Each test checks one rule, and lists every
+//! violation. `exempt.rs` has the exemptions and their reasons.
 
 mod exempt;
 mod identifiers;
 mod manifest;
 mod modules;
 mod rustdoc;
-mod shape;
+mod shape/*>structure*/;
 mod source;
 mod vocabulary;
-mod words;
+mod words/*>forbidden*/;
 
 use source::Source;
 
-/// Fails with every finding that is not exempt.
-fn check(rule: &str, findings: Vec<Finding>) {
-    let left: Vec<String> = findings
+/// Fails the test with a list of all `findings` whose file is not exempt from `rule`.
+fn check/*>assert_no_findings*/(rule: &str, findings: Vec<Finding>) {
+    let violations: Vec<String> = findings
         .into_iter()
         .filter(|finding| !exempt::is_exempt(rule, &finding.path))
         .map(|finding| finding.to_string())
         .collect();
-    assert!(left.is_empty(), "{rule}:\n{}", left.join("\n"));
+    assert!(violations.is_empty(), "{rule}:\n{}", violations.join("\n"));
 }
 
-/// A place that breaks a rule. Lines count from 1; 0 is the whole file.
+/// One violation of a style rule, with its location.
 struct Finding {
+    /// The file or directory, relative to the repository's root.
     path: String,
+    /// The line number, counted from 1. 0 stands for the whole file.
     line: usize,
-    what: String,
+    what/*>message*/: String,
 }
 
 impl Finding {
-    fn new(path: &str, line: usize, what: impl Into<String>) -> Self {
+    fn new(path: &str, line: usize, message: impl Into<String>) -> Self {
         Self {
             path: path.to_owned(),
             line,
-            what: what.into(),
+            what: message.into(),
         }
     }
 }
@@ -46,8 +48,9 @@ impl std::fmt::Display for Finding {
     }
 }
 
-/// Lines of code, not of tests, that hold one of these words.
-fn code_with(sources: &[Source], words: &[&str], because: &str) -> Vec<Finding> {
+/// Returns a finding, explained by `reason`, for each of `words` on each line of code. Ignores
+/// tests, comments and literals.
+fn code_with/*>find_in_product_code*/(sources: &[Source], words: &[&str], reason: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     for source in sources {
         for (number, line) in source.product_lines() {
@@ -55,7 +58,7 @@ fn code_with(sources: &[Source], words: &[&str], because: &str) -> Vec<Finding> 
                 findings.push(Finding::new(
                     &source.path,
                     number,
-                    format!("`{word}`: {because}"),
+                    format!("`{word}`: {reason}"),
                 ));
             }
         }

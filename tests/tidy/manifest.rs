@@ -1,10 +1,10 @@
-//! The floors, and the dependencies.
+//! Rules for the `Cargo.toml` files: the layers of the crates, their dependencies, and features.
 
 use crate::source::{self, Source, has_word};
 use crate::{Finding, check};
 
-/// Which rooms a room may use. A room may use any of these, never another.
-const FLOORS: &[(&str, &[&str])] = &[
+/// The layering: each crate, with the only workspace crates that it may depend on.
+const FLOORS/*>ALLOWED_DEPENDENCIES*/: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("features", &[]),
     ("tidy", &[]),
@@ -148,7 +148,7 @@ const FLOORS: &[(&str, &[&str])] = &[
             "broker",
         ],
     ),
-    // Speaks through sockets, files and the command line.
+    // The fault tests reach the product only through sockets, files and the command line.
     (
         "faults",
         &[
@@ -169,125 +169,132 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("", &["base", "rt", "tls", "cli", "log", "node", "tune"]),
 ];
 
-/// A line of a manifest that names a dependency.
+/// A dependency, as declared on one line of a manifest.
 struct Dependency {
+    /// The line number, counted from 1.
     line: usize,
     name: String,
-    dev: bool,
-    reason: bool,
+    /// Whether it is declared under `[dev-dependencies]`.
+    dev/*>is_dev*/: bool,
+    /// Whether its line has a comment, which gives the reason for the dependency.
+    reason/*>has_reason*/: bool,
 }
 
+/// A crate's `Cargo.toml`, reduced to its dependencies.
 struct Manifest {
+    /// The manifest's path, relative to the repository's root.
     path: String,
-    /// Empty for the binary.
-    room: String,
+    /// The name of the crate's directory, or empty for the binary.
+    room/*>crate_name*/: String,
     dependencies: Vec<Dependency>,
 }
 
-fn manifests() -> Vec<Manifest> {
+/// Reads every `Cargo.toml` in the repository.
+fn manifests/*>read_manifests*/() -> Vec<Manifest> {
     let files = source::files(&["Cargo.toml"]).into_iter();
-    let rooms = files.map(|(path, text)| {
-        let room = path.strip_suffix("/Cargo.toml").unwrap_or_default();
-        let room = room.rsplit('/').next().unwrap_or(room).to_owned();
+    let parsed = files.map(|(path, text)| {
+        let crate_name = path.strip_suffix("/Cargo.toml").unwrap_or_default();
+        let crate_name = crate_name.rsplit('/').next().unwrap_or(crate_name).to_owned();
         let dependencies = section(
             &text,
             &["dependencies", "dev-dependencies", "build-dependencies"],
         );
         Manifest {
             path,
-            room,
+            room: crate_name,
             dependencies,
         }
     });
-    rooms.collect()
+    parsed.collect()
 }
 
-fn section(text: &str, names: &[&str]) -> Vec<Dependency> {
-    let mut found = Vec::new();
-    let mut current = String::new();
+/// Returns the dependencies that the manifest `text` declares in any of `sections`.
+fn section/*>parse_dependencies*/(text: &str, sections: &[&str]) -> Vec<Dependency> {
+    let mut dependencies = Vec::new();
+    let mut current_section = String::new();
     for (line, text) in (1..).zip(text.lines()) {
         if let Some(name) = text.strip_prefix('[') {
-            current = name.trim_end_matches(']').to_owned();
-        } else if names.contains(&current.as_str())
+            current_section = name.trim_end_matches(']').to_owned();
+        } else if sections.contains(&current_section.as_str())
             && let Some((name, rest)) = text.split_once(['=', '.'])
             && !text.starts_with('#')
         {
-            found.push(Dependency {
+            dependencies.push(Dependency {
                 line,
                 name: name.trim().to_owned(),
-                dev: current == "dev-dependencies",
+                dev: current_section == "dev-dependencies",
                 reason: rest.contains("# "),
             });
         }
     }
-    found
+    dependencies
 }
 
 #[test]
-fn rooms_use_only_the_floors_below() {
+fn rooms_use_only_the_floors_below/*>crates_use_only_lower_layers*/() {
     let mut findings = Vec::new();
     for manifest in manifests() {
-        let floor = FLOORS.iter().find(|(room, _)| *room == manifest.room);
-        let Some((_, below)) = floor else {
-            findings.push(Finding::new(&manifest.path, 0, "a room without a floor"));
+        let entry = FLOORS.iter().find(|(crate_name, _)| *crate_name == manifest.room);
+        let Some((_, allowed)) = entry else {
+            findings.push(Finding::new(&manifest.path, 0, "the crate has no layer: add it to tests/tidy/manifest.rs"));
             continue;
         };
         for dependency in &manifest.dependencies {
-            let Some(room) = dependency.name.strip_prefix("corelog-") else {
+            let Some(crate_name) = dependency.name.strip_prefix("corelog-") else {
                 continue;
             };
-            // A test may also simulate, and may drive what is on top of a lower floor; those of the
-            // binary use any client.
-            let driven = !["node", "client"].contains(&room) || manifest.room.is_empty();
-            let test = dependency.dev && driven;
-            if !below.contains(&room) && !test {
-                let what = format!("uses {room}, which is not below it");
-                findings.push(Finding::new(&manifest.path, dependency.line, what));
+            // A crate's tests may use any crate except `node` and `client`, such as the simulator
+            // or a higher layer. The binary's tests may use those two as well.
+            let is_open_to_tests = !["node", "client"].contains(&crate_name) || manifest.room.is_empty();
+            let is_allowed_for_tests = dependency.dev && is_open_to_tests;
+            if !allowed.contains(&crate_name) && !is_allowed_for_tests {
+                let message = format!("uses {crate_name}, which is not below it");
+                findings.push(Finding::new(&manifest.path, dependency.line, message));
             }
         }
     }
-    check("rooms use only the floors below", findings);
+    check("crates use only lower layers", findings);
 }
 
 #[test]
-fn versions_and_reasons_stand_in_one_place() {
+fn versions_and_reasons_stand_in_one_place/*>versions_and_reasons_are_in_the_root_manifest*/() {
     let mut findings = Vec::new();
     let manifests = manifests();
-    let root = source::files(&["Cargo.toml"]);
-    let (path, text) = root
+    let manifest_files = source::files(&["Cargo.toml"]);
+    let (path, text) = manifest_files
         .iter()
         .find(|(path, _)| path == "Cargo.toml")
-        .expect("a root");
+        .expect("the root manifest exists");
     for dependency in section(text, &["workspace.dependencies"]) {
         if dependency.name.starts_with("corelog-") {
             continue;
         }
         if !dependency.reason {
-            let what = format!("{} has no reason beside it", dependency.name);
-            findings.push(Finding::new(path, dependency.line, what));
+            let message = format!("{} has no reason beside it", dependency.name);
+            findings.push(Finding::new(path, dependency.line, message));
         }
         let users = manifests.iter().filter(|m| m.room != "features");
-        let mut all = users.flat_map(|m| &m.dependencies);
-        if !all.any(|used| used.name == dependency.name) {
-            let what = format!("{} is used by no room", dependency.name);
-            findings.push(Finding::new(path, dependency.line, what));
+        let mut declared = users.flat_map(|m| &m.dependencies);
+        if !declared.any(|used| used.name == dependency.name) {
+            let message = format!("{} is used by no crate", dependency.name);
+            findings.push(Finding::new(path, dependency.line, message));
         }
     }
-    for (path, text) in &root {
+    for (path, text) in &manifest_files {
         for (line, text) in (1..).zip(text.lines()) {
             if path != "Cargo.toml" && text.contains("version = \"") {
-                findings.push(Finding::new(path, line, "versions stand in the root"));
+                findings.push(Finding::new(path, line, "move the version to the root manifest"));
             }
         }
     }
-    check("versions and reasons stand in one place", findings);
+    check("versions and reasons are in the root manifest", findings);
 }
 
 #[test]
 fn every_dependency_is_used() {
     let sources = source::rust();
     let mut findings = Vec::new();
-    // `features` is there for its manifest alone.
+    // The crate `features` exists only for its manifest, so no code uses its dependencies.
     for manifest in manifests().iter().filter(|m| m.room != "features") {
         for dependency in manifest
             .dependencies
@@ -295,38 +302,39 @@ fn every_dependency_is_used() {
             .filter(|d| d.name != "corelog-features")
         {
             let name = dependency.name.replace('-', "_");
-            let used = |source: &Source| {
-                let mine = match manifest.room.as_str() {
+            let uses_dependency = |source: &Source| {
+                let is_in_crate = match manifest.room.as_str() {
                     "" => is_binary(&source.path),
-                    // It includes the conformance suite.
+                    // The simulator's crate includes the conformance suite.
                     "sim" if source.path.starts_with("src/rt/conformance/") => true,
                     _ => source
                         .path
                         .starts_with(manifest.path.trim_end_matches("Cargo.toml")),
                 };
-                mine && source.lines().any(|(_, line)| has_word(line, &name))
+                is_in_crate && source.lines().any(|(_, line)| has_word(line, &name))
             };
-            if !sources.iter().any(used) {
-                let what = format!("{} is never named", dependency.name);
-                findings.push(Finding::new(&manifest.path, dependency.line, what));
+            if !sources.iter().any(uses_dependency) {
+                let message = format!("{} is not used by the crate's code", dependency.name);
+                findings.push(Finding::new(&manifest.path, dependency.line, message));
             }
         }
     }
     check("every dependency is used", findings);
 }
 
-/// Otherwise `cargo test -p` compiles a second copy of what `cargo test --workspace` has built.
+/// With different features, `cargo test -p` would compile again what `cargo test --workspace` has
+/// built.
 #[test]
 fn all_test_builds_have_the_same_features() {
     let mut findings = Vec::new();
     let manifests = manifests();
     let features = manifests.iter().find(|m| m.room == "features").unwrap();
-    let names =
+    let depends_on =
         |manifest: &Manifest, name: &str| manifest.dependencies.iter().any(|d| d.name == name);
     for manifest in manifests.iter().filter(|m| m.room != "features") {
         let is_covered = ["corelog-features", "corelog-faults"]
             .iter()
-            .any(|name| names(manifest, name));
+            .any(|name| depends_on(manifest, name));
         if !is_covered && !manifest.dependencies.is_empty() {
             findings.push(Finding::new(
                 &manifest.path,
@@ -335,9 +343,9 @@ fn all_test_builds_have_the_same_features() {
             ));
         }
         for dependency in &manifest.dependencies {
-            if !dependency.name.starts_with("corelog-") && !names(features, &dependency.name) {
-                let what = format!("add {} to {}", dependency.name, features.path);
-                findings.push(Finding::new(&manifest.path, dependency.line, what));
+            if !dependency.name.starts_with("corelog-") && !depends_on(features, &dependency.name) {
+                let message = format!("add {} to {}", dependency.name, features.path);
+                findings.push(Finding::new(&manifest.path, dependency.line, message));
             }
         }
     }
@@ -366,9 +374,9 @@ fn planted_bugs_are_never_shipped() {
     let mut findings = Vec::new();
     for source in source::rust().iter().filter(|source| !source.is_test()) {
         let lines: Vec<&str> = source.code.lines().collect();
-        for (at, line) in lines.iter().enumerate() {
-            if line.contains("mod planted") && lines[at - 1] != "#[cfg(debug_assertions)]" {
-                findings.push(Finding::new(&source.path, at + 1, "is in every build"));
+        for (index, line) in lines.iter().enumerate() {
+            if line.contains("mod planted") && lines[index - 1] != "#[cfg(debug_assertions)]" {
+                findings.push(Finding::new(&source.path, index + 1, "the module needs `#[cfg(debug_assertions)]`"));
             }
         }
     }
@@ -380,14 +388,14 @@ fn planted_bugs_are_never_shipped() {
     check("planted bugs are never shipped", findings);
 }
 
-/// The root's manifest is that of the binary and of these tests.
-fn is_binary(path: &str) -> bool {
-    let folders = [
+/// Returns whether `path` belongs to the root manifest: to the binary or its integration tests.
+fn is_binary/*>is_in_root_package*/(path: &str) -> bool {
+    let dirs = [
         "src/corelog/",
         "tests/cli/",
         "tests/disk/",
         "tests/native/",
         "tests/released/",
     ];
-    folders.iter().any(|folder| path.starts_with(folder))
+    dirs.iter().any(|dir| path.starts_with(dir))
 }

@@ -1,6 +1,6 @@
-//! How the modules of a crate depend on each other.
+//! Checks that the directories of a crate don't import each other in a cycle.
 //!
-//! The children of a folder (its files and its subfolders) are compared with each other. A child
+//! The children of a directory (its files and subdirectories) are compared with each other. A child
 //! uses a sibling if its product code names a path into that sibling: through `crate::`, through
 //! `super::`, or through a name that `lib.rs` or a `mod.rs` re-exports.
 
@@ -9,49 +9,55 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::source::{self, Source};
 use crate::{Finding, check};
 
-/// A module path from the root of its crate.
-type Path = Vec<String>;
+/// The most re-exports that are followed. A chain is no longer than the directories are deep.
+const REEXPORT_DEPTH_MAX: usize = 8;
 
-/// For each child of one folder: the siblings that it uses, each with one file that does.
-type Graph = BTreeMap<String, BTreeMap<String, String>>;
+/// The segments of a path to a module or item, starting at the root of its crate.
+type Path/*>ModulePath*/ = Vec<String>;
 
-/// No circle of imports passes through a top-level folder of a crate. Further down, a subfolder may
-/// share a circle with the files beside it, but not with another subfolder.
+/// The imports among the children of one directory. Maps each child to the siblings that it uses,
+/// each with one file that contains such a use.
+type Graph/*>ImportGraph*/ = BTreeMap<String, BTreeMap<String, String>>;
+
+/// No import cycle passes through a top-level directory of a crate. Further down, a subdirectory
+/// may form a cycle with the files beside it, but not with another subdirectory.
 #[test]
-fn no_folder_circles() {
+fn no_folder_circles/*>no_import_cycles_between_directories*/() {
     let sources = source::product(source::rust());
     let roots = sources
         .iter()
         .filter_map(|source| source.path.strip_suffix("lib.rs"));
     let findings = roots.flat_map(|root| circles(&sources, root)).collect();
-    check("no circles between folders", findings);
+    check("no import cycles between directories", findings);
 }
 
-fn circles(sources: &[Source], root: &str) -> Vec<Finding> {
+/// Returns a finding, with the shortest cycle, for each directory that is part of a forbidden
+/// import cycle in the crate at `root`.
+fn circles/*>find_cycles*/(sources: &[Source], root: &str) -> Vec<Finding> {
     let krate = Crate::new(sources, root);
     let mut findings = Vec::new();
     for (parent, graph) in krate.graphs() {
-        let is_folder = |child: &str| krate.is_folder(&parent, child);
-        for child in graph.keys().filter(|child| is_folder(child)) {
+        let is_dir = |child: &str| krate.is_folder(&parent, child);
+        for child in graph.keys().filter(|child| is_dir(child)) {
             let others = graph.keys().filter(|other| *other != child);
-            let others = others.filter(|other| parent.is_empty() || is_folder(other));
-            let all = others.filter_map(|other| {
+            let others = others.filter(|other| parent.is_empty() || is_dir(other));
+            let cycles = others.filter_map(|other| {
                 Some([route(&graph, child, other)?, route(&graph, other, child)?].concat())
             });
-            if let Some(steps) = all.min_by_key(Vec::len) {
-                let folder = [&parent[..], std::slice::from_ref(child)]
+            if let Some(steps) = cycles.min_by_key(Vec::len) {
+                let dir = [&parent[..], std::slice::from_ref(child)]
                     .concat()
                     .join("/");
-                let what = format!("is in a circle: {}", steps.join(", "));
-                findings.push(Finding::new(&format!("{root}{folder}/"), 0, what));
+                let message = format!("is in an import cycle: {}", steps.join(", "));
+                findings.push(Finding::new(&format!("{root}{dir}/"), 0, message));
             }
         }
     }
     findings
 }
 
-/// The shortest chain of imports from one child to another, one sentence per step.
-fn route(graph: &Graph, from: &str, to: &str) -> Option<Vec<String>> {
+/// Returns the shortest chain of imports from one child to another, with one sentence per step.
+fn route/*>shortest_import_chain*/(graph: &Graph, from: &str, to: &str) -> Option<Vec<String>> {
     let mut seen = BTreeSet::from([from]);
     let mut queue = VecDeque::from([(from, Vec::new())]);
     while let Some((child, steps)) = queue.pop_front() {
@@ -68,21 +74,26 @@ fn route(graph: &Graph, from: &str, to: &str) -> Option<Vec<String>> {
     None
 }
 
-struct Crate {
+/// The internal imports and re-exports of one crate.
+struct Crate/*>CrateImports*/ {
     files: Vec<File>,
-    /// What the `use` lines of `lib.rs` and each `mod.rs` make visible, and where it comes from.
+    /// Maps each path that a `use` in `lib.rs` or a `mod.rs` introduces to the path that it refers
+    /// to.
     exports: BTreeMap<Path, Path>,
 }
 
-struct File {
-    /// From the root of the crate.
+/// A source file, with the paths that it uses within its crate.
+struct File/*>FileImports*/ {
+    /// The file's path, relative to the root of the crate.
     name: String,
+    /// The module that the file defines.
     module: Path,
-    /// Every path into the crate that it names.
+    /// Every path into the crate that the file names, made absolute.
     uses: Vec<Path>,
 }
 
 impl Crate {
+    /// Collects the imports and re-exports of all `sources` below the directory `root`.
     fn new(sources: &[Source], root: &str) -> Self {
         let mut files = Vec::new();
         let mut exports = BTreeMap::new();
@@ -92,18 +103,19 @@ impl Crate {
             };
             let parts = name.trim_end_matches(".rs").split('/');
             let mut module: Path = parts.map(str::to_owned).collect();
-            let is_index = module.pop_if(|last| last == "lib" || last == "mod");
+            let index_file = module.pop_if(|last| last == "lib" || last == "mod");
             let lines: Vec<&str> = source.product_lines().map(|(_, line)| line).collect();
             let code = lines.join("\n");
             let tokens = tokens(&code);
             let mut uses = Vec::new();
-            for (at, token) in tokens.iter().enumerate() {
-                let before = at.checked_sub(1).map_or("", |before| tokens[before]);
-                let is_export = is_index.is_some() && before == "use";
+            for (index, token) in tokens.iter().enumerate() {
+                let before = index.checked_sub(1).map_or("", |before| tokens[before]);
+                let is_export = index_file.is_some() && before == "use";
+                // Only a re-export, or a path that begins with `crate` or `super`, is of interest.
                 if !is_export && (before == "::" || !["crate", "super"].contains(token)) {
                     continue;
                 }
-                for (path, alias) in expand(&mut &tokens[at..], &[]) {
+                for (path, alias) in expand(&mut &tokens[index..], &[]) {
                     let path = absolute(&module, &path);
                     if is_export {
                         exports.insert([&module[..], &[alias]].concat(), path.clone());
@@ -117,18 +129,18 @@ impl Crate {
         Self { files, exports }
     }
 
-    fn is_folder(&self, parent: &[String], child: &str) -> bool {
-        let folder = [parent, &[child.to_owned()]].concat().join("/") + "/";
-        self.files.iter().any(|file| file.name.starts_with(&folder))
+    /// Returns whether `child` of the module `parent` is a directory, as opposed to a single file.
+    fn is_folder/*>is_dir*/(&self, parent: &[String], child: &str) -> bool {
+        let dir = [parent, &[child.to_owned()]].concat().join("/") + "/";
+        self.files.iter().any(|file| file.name.starts_with(&dir))
     }
 
     /// Follows re-exports to the module that defines what `path` names.
-    fn origin(&self, mut path: Path) -> Path {
-        // A chain of re-exports is no longer than the folders are deep.
-        for _ in 0..8 {
-            let is_module = |at| self.files.iter().any(|file| file.module == path[..at]);
-            let mut prefixes = (1..=path.len()).filter(|at| *at == path.len() || !is_module(*at));
-            match prefixes.find_map(|at| self.exports.get(&path[..at])) {
+    fn origin/*>resolve_reexports*/(&self, mut path: Path) -> Path {
+        for _ in 0..REEXPORT_DEPTH_MAX {
+            let is_module = |length| self.files.iter().any(|file| file.module == path[..length]);
+            let mut prefixes = (1..=path.len()).filter(|length| *length == path.len() || !is_module(*length));
+            match prefixes.find_map(|length| self.exports.get(&path[..length])) {
                 Some(origin) => path = origin.clone(),
                 None => break,
             }
@@ -136,16 +148,17 @@ impl Crate {
         path
     }
 
-    /// One graph per folder.
-    fn graphs(&self) -> BTreeMap<Path, Graph> {
+    /// Returns the import graph of each directory, keyed by its module path.
+    fn graphs/*>import_graphs*/(&self) -> BTreeMap<Path, Graph> {
         let mut graphs: BTreeMap<Path, Graph> = BTreeMap::new();
         for file in &self.files {
             for used in file.uses.iter().map(|path| self.origin(path.clone())) {
+                // The first segments in which the two paths differ name the two siblings.
                 let mut pairs = file.module.iter().zip(&used);
-                if let Some(at) = pairs.position(|(mine, theirs)| mine != theirs) {
-                    let graph = graphs.entry(used[..at].to_vec()).or_default();
-                    let edges = graph.entry(file.module[at].clone()).or_default();
-                    edges.entry(used[at].clone()).or_insert(file.name.clone());
+                if let Some(depth) = pairs.position(|(importer, imported)| importer != imported) {
+                    let graph = graphs.entry(used[..depth].to_vec()).or_default();
+                    let edges = graph.entry(file.module[depth].clone()).or_default();
+                    edges.entry(used[depth].clone()).or_insert(file.name.clone());
                 }
             }
         }
@@ -153,13 +166,13 @@ impl Crate {
     }
 }
 
-/// Names, `::`, and single signs.
-fn tokens(code: &str) -> Vec<&str> {
+/// Splits `code` into identifiers, `::` and single punctuation characters.
+fn tokens/*>tokenize*/(code: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     let mut rest = code.trim_start();
     while let Some(first) = rest.chars().next() {
-        let name = rest.find(|c: char| !c.is_alphanumeric() && c != '_');
-        let length = match name.unwrap_or(rest.len()) {
+        let name_end = rest.find(|c: char| !c.is_alphanumeric() && c != '_');
+        let length = match name_end.unwrap_or(rest.len()) {
             0 if rest.starts_with("::") => 2,
             0 => first.len_utf8(),
             length => length,
@@ -170,23 +183,24 @@ fn tokens(code: &str) -> Vec<&str> {
     tokens
 }
 
-/// Takes one path with its `{…}` lists from `tokens`. Returns each full path with the name that it gets.
-fn expand(tokens: &mut &[&str], prefix: &[String]) -> Vec<(Path, String)> {
+/// Consumes one path, with its nested `{…}` lists, from `tokens`. Returns each full path, after
+/// `prefix`, with the name under which it is imported.
+fn expand/*>expand_use_tree*/(tokens: &mut &[&str], prefix: &[String]) -> Vec<(Path, String)> {
     let mut path = prefix.to_vec();
     while let [first, rest @ ..] = *tokens {
         *tokens = rest;
         if *first == "{" {
-            let mut all = Vec::new();
+            let mut paths = Vec::new();
             while let [next, rest @ ..] = *tokens {
                 match *next {
                     "}" | "," => *tokens = rest,
-                    _ => all.extend(expand(tokens, &path)),
+                    _ => paths.extend(expand(tokens, &path)),
                 }
                 if *next == "}" {
                     break;
                 }
             }
-            return all;
+            return paths;
         }
         path.push((*first).to_owned());
         match *tokens {
@@ -202,22 +216,23 @@ fn expand(tokens: &mut &[&str], prefix: &[String]) -> Vec<(Path, String)> {
     vec![(path, name)]
 }
 
-fn absolute(module: &[String], path: &[String]) -> Path {
+/// Converts `path`, as written in `module`, to a path from the crate's root.
+fn absolute/*>to_absolute*/(module: &[String], path: &[String]) -> Path {
     let mut absolute = module.to_vec();
-    for part in path {
-        match part.as_str() {
+    for segment in path {
+        match segment.as_str() {
             "crate" => absolute.clear(),
             "super" => drop(absolute.pop()),
             "self" => {}
-            _ => absolute.push(part.clone()),
+            _ => absolute.push(segment.clone()),
         }
     }
     absolute
 }
 
 #[test]
-fn circles_are_found_through_every_kind_of_path() {
-    let found = |files: &[(&str, &str)]| -> Vec<String> {
+fn circles_are_found_through_every_kind_of_path/*>cycles_are_found_through_every_kind_of_path*/() {
+    let dirs_in_cycles = |files: &[(&str, &str)]| -> Vec<String> {
         let file = |(path, text): &(&str, &str)| Source::new(format!("a/{path}"), (*text).into());
         let sources: Vec<Source> = files.iter().map(file).collect();
         let findings = circles(&source::product(sources), "a/").into_iter();
@@ -225,25 +240,25 @@ fn circles_are_found_through_every_kind_of_path() {
     };
     let lib = ("lib.rs", "pub use high::{Error, deep::Kind as Sort};");
     let high = ("high/deep.rs", "use crate::{low::{x, y}, other};");
-    for back in [
+    for back_import in [
         "use crate::Error;",
         "use crate::{other::{a, b}, Sort};",
         "fn f() { crate::high::g() }",
         "use super::super::high::deep;",
     ] {
-        let circle = found(&[lib, high, ("low/x.rs", back)]);
-        assert_eq!(circle, ["a/high/", "a/low/"], "{back}");
+        let cycle = dirs_in_cycles(&[lib, high, ("low/x.rs", back_import)]);
+        assert_eq!(cycle, ["a/high/", "a/low/"], "{back_import}");
     }
     let none: [&str; 0] = [];
     let harmless = ("low/x.rs", "pub(crate) use super::y; // crate::high");
-    assert_eq!(found(&[lib, high, harmless]), none);
+    assert_eq!(dirs_in_cycles(&[lib, high, harmless]), none);
     assert_eq!(
-        found(&[lib, high, ("other.rs", "crate::Sort")]),
+        dirs_in_cycles(&[lib, high, ("other.rs", "crate::Sort")]),
         ["a/high/"]
     );
-    assert_eq!(found(&[("x.rs", "crate::y"), ("y.rs", "crate::x")]), none);
+    assert_eq!(dirs_in_cycles(&[("x.rs", "crate::y"), ("y.rs", "crate::x")]), none);
     let for_tests = ("lib.rs", "#[cfg(test)]\nmod low;");
-    assert_eq!(found(&[for_tests, high, ("low/x.rs", "crate::high")]), none);
+    assert_eq!(dirs_in_cycles(&[for_tests, high, ("low/x.rs", "crate::high")]), none);
     let nested = [("k/x/a.rs", "crate::k::y::b"), ("k/y/b.rs", "crate::k::x")];
-    assert_eq!(found(&nested), ["a/k/x/", "a/k/y/"]);
+    assert_eq!(dirs_in_cycles(&nested), ["a/k/x/", "a/k/y/"]);
 }

@@ -1,9 +1,9 @@
-//! What the documentation of the native client must say.
+//! Rules for the documentation of the native client.
 
 use crate::source::{self, Source};
 use crate::{Finding, check};
 
-/// Applications put these calls into `select!` and under time-outs.
+/// Applications use these calls in `select!` and with timeouts, which may cancel them.
 #[test]
 fn async_calls_state_their_cancel_safety() {
     let sources = source::product(source::rust());
@@ -16,21 +16,22 @@ fn async_calls_state_their_cancel_safety() {
     check("async calls state their cancel safety", findings);
 }
 
-/// The lines of the public async functions whose doc comment lacks the word.
-fn unstated(source: &Source) -> Vec<usize> {
-    let mut found = Vec::new();
+/// Returns the line numbers of the public async functions whose doc comment lacks the word
+/// "cancel".
+fn unstated/*>lines_without_cancel_safety*/(source: &Source) -> Vec<usize> {
+    let mut line_numbers = Vec::new();
     let mut is_stated = false;
     for ((number, code), text) in source.product_lines().zip(source.text.lines()) {
         let code = code.trim();
         if text.trim().starts_with("///") {
             is_stated |= text.to_lowercase().contains("cancel");
         } else if code.starts_with("pub async fn") && !is_stated {
-            found.push(number);
+            line_numbers.push(number);
         } else if !code.is_empty() && !code.starts_with("#[") {
             is_stated = false;
         }
     }
-    found
+    line_numbers
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Sizes and places: what a file may be like.
+//! Rules for the structure of the code: limits on size, and which code may appear in which crate.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,17 @@ const COMMENT_COLUMNS_MAX: usize = 100;
 const FUNCTION_LINES_MAX: usize = 70;
 /// The most files with methods of `Log`. The parts of that crate have types of their own.
 const LOG_IMPL_FILES_MAX: usize = 10;
+/// The fewest lines of the doc comment that opens a `lib.rs`.
+const CRATE_DOC_LINES_MIN: usize = 3;
+/// The number of lines, up to and including a line with `unsafe`, that may hold its safety comment.
+const SAFETY_COMMENT_DISTANCE_MAX: usize = 12;
 
 #[test]
 fn comments_wrap_at_100_columns() {
     let mut findings = Vec::new();
     for source in source::rust() {
         for ((number, code), line) in source.lines().zip(source.text.lines()) {
-            // In `code`, a comment is blank.
+            // Comments are blanked out in `code`, so a comment can only follow its end.
             let code_columns = code.trim_end().chars().count();
             let rest: String = line.chars().skip(code_columns).collect();
             let columns = line.chars().count();
@@ -44,7 +48,7 @@ fn the_parts_of_the_log_own_their_state() {
     let files: BTreeSet<&str> = log_impls.iter().map(|finding| &*finding.path).collect();
     assert!(
         (1..=LOG_IMPL_FILES_MAX).contains(&files.len()),
-        "`impl Log` stands in {files:?}"
+        "`impl Log` appears in {files:?}"
     );
     sources.retain(|source| !source.path.starts_with("src/log/state/"));
     let findings = code_with(&sources, &["impl Core {"], "its methods belong in state/");
@@ -64,19 +68,19 @@ fn functions_fit_on_a_screen() {
     check("functions fit on a screen", findings);
 }
 
-/// The first line and the number of lines of each function. The formatter closes a function with a
-/// brace at the indentation of its first line.
-fn functions(source: &Source) -> Vec<(usize, usize)> {
+/// Returns the first line of each function, and its number of lines without comments. Relies on
+/// rustfmt, which closes a function with a brace at the indentation of its first line.
+fn functions/*>function_lengths*/(source: &Source) -> Vec<(usize, usize)> {
     let lines: Vec<(usize, &str)> = source.lines().collect();
     let text: Vec<&str> = source.text.lines().collect();
-    let mut found = Vec::new();
-    for (at, (number, line)) in lines.iter().enumerate() {
-        // `fn(` is the type of a pointer.
+    let mut lengths = Vec::new();
+    for (index, (number, line)) in lines.iter().enumerate() {
+        // Skip function pointer types (`fn(`) and functions of one line.
         if !has_word(&line.replace("fn(", "("), "fn") || line.trim_end().ends_with('}') {
             continue;
         }
-        // A trait's method without a body is closed by no brace: the next one is another's.
-        let mut signature = lines[at..].iter().map(|(_, line)| line.trim_end());
+        // Skip a trait method without a body. The next closing brace belongs to another item.
+        let mut signature = lines[index..].iter().map(|(_, line)| line.trim_end());
         if signature
             .find(|line| line.ends_with(['{', ';']))
             .is_none_or(|end| end.ends_with(';'))
@@ -84,18 +88,18 @@ fn functions(source: &Source) -> Vec<(usize, usize)> {
             continue;
         }
         let indent = line.len() - line.trim_start().len();
-        let close = format!("{}}}", " ".repeat(indent));
-        let end = lines[at + 1..]
+        let closing_line = format!("{}}}", " ".repeat(indent));
+        let end = lines[index + 1..]
             .iter()
-            .find(|(_, line)| line.trim_end() == close);
+            .find(|(_, line)| line.trim_end() == closing_line);
         if let Some((end, _)) = end {
-            let code = text[at..*end]
+            let code = text[index..*end]
                 .iter()
                 .filter(|line| !line.trim_start().starts_with("//"));
-            found.push((*number, code.count()));
+            lengths.push((*number, code.count()));
         }
     }
-    found
+    lengths
 }
 
 #[test]
@@ -108,17 +112,17 @@ fn a_function_is_measured_to_its_own_brace() {
 }
 
 #[test]
-fn indexes_of_modules_hold_no_logic() {
+fn indexes_of_modules_hold_no_logic/*>lib_and_mod_files_hold_no_logic*/() {
     let mut findings = Vec::new();
     for source in source::rust() {
-        let index = source.path.ends_with("/lib.rs") || source.path.ends_with("/mod.rs");
-        if !index || source.is_test() {
+        let is_lib_or_mod = source.path.ends_with("/lib.rs") || source.path.ends_with("/mod.rs");
+        if !is_lib_or_mod || source.is_test() {
             continue;
         }
         let logic = source.lines().find(|(_, line)| {
             ["fn", "impl", "struct", "enum"]
                 .iter()
-                .any(|w| has_word(line, w))
+                .any(|keyword| has_word(line, keyword))
         });
         if let Some((number, line)) = logic {
             findings.push(Finding::new(&source.path, number, line.trim()));
@@ -128,7 +132,7 @@ fn indexes_of_modules_hold_no_logic() {
 }
 
 #[test]
-fn rooms_say_what_they_are() {
+fn rooms_say_what_they_are/*>crates_open_with_a_description*/() {
     let mut findings = Vec::new();
     for source in source::rust() {
         if source.path.ends_with("/lib.rs")
@@ -137,16 +141,16 @@ fn rooms_say_what_they_are() {
                 .lines()
                 .take_while(|l| l.starts_with("//!"))
                 .count()
-                < 3
+                < CRATE_DOC_LINES_MIN
         {
             findings.push(Finding::new(
                 &source.path,
                 1,
-                "opens with its job, and what it never does",
+                "begin with the crate's job, and what it never does",
             ));
         }
     }
-    check("rooms say what they are", findings);
+    check("crates open with a description", findings);
 }
 
 #[test]
@@ -161,7 +165,7 @@ fn unsafe_code_is_marked_and_explained() {
             if source.room() != Some("rt") || !source.text.contains("#![allow(unsafe_code)]") {
                 findings.push(Finding::new(&source.path, number, line.trim()));
             }
-            let above = &lines[number.saturating_sub(12)..number];
+            let above = &lines[number.saturating_sub(SAFETY_COMMENT_DISTANCE_MAX)..number];
             let explained = above
                 .iter()
                 .any(|l| l.contains("SAFETY:") || l.contains("# Safety"));
@@ -181,14 +185,14 @@ fn unsafe_code_is_marked_and_explained() {
 fn shared_state_stays_in_the_runtime() {
     let mut sources = source::rust();
     sources.retain(|source| !source.path.starts_with("bench/") && source.room() != Some("rt"));
-    let because = "a borrow that lives across an await; use rt's Shared";
-    let findings = code_with(&sources, &["Rc<RefCell"], because);
+    let reason = "a borrow could live across an await; use rt's Shared";
+    let findings = code_with(&sources, &["Rc<RefCell"], reason);
     check("no Rc<RefCell> outside rt", findings);
 }
 
 #[test]
-fn pure_rooms_have_no_io_clock_or_chance() {
-    let pure = [
+fn pure_rooms_have_no_io_clock_or_chance/*>deterministic_crates_have_no_io_clock_or_randomness*/() {
+    let deterministic = [
         "base",
         "record",
         "wire",
@@ -199,7 +203,7 @@ fn pure_rooms_have_no_io_clock_or_chance() {
         "broker",
     ];
     let mut sources = source::rust();
-    sources.retain(|source| source.room().is_some_and(|room| pure.contains(&room)));
+    sources.retain(|source| source.room().is_some_and(|name| deterministic.contains(&name)));
     sources.retain(|source| source.path != "src/base/random.rs");
     let words = [
         "std::fs",
@@ -213,15 +217,15 @@ fn pure_rooms_have_no_io_clock_or_chance() {
         "libc::",
         "getrandom::",
     ];
-    let findings = code_with(&sources, &words, "it comes through the runtime's seam");
-    check("time, chance and I/O come through the seam", findings);
+    let findings = code_with(&sources, &words, "use the `Runtime` instead");
+    check("time, randomness and I/O come through the runtime", findings);
 }
 
 #[test]
-fn error_codes_stay_at_the_doors() {
+fn error_codes_stay_at_the_doors/*>error_codes_stay_in_listeners_and_clients*/() {
     let mut sources = source::rust();
     sources.retain(|source| {
-        let doors = [
+        let allowed_dirs = [
             "src/wire/",
             "src/admin/kafka/",
             "src/front/kafka/",
@@ -236,17 +240,17 @@ fn error_codes_stay_at_the_doors() {
             "tests/workload/cluster/client/",
             "tests/workload/cluster/degraded/",
         ];
-        !doors.iter().any(|door| source.path.starts_with(door))
+        !allowed_dirs.iter().any(|dir| source.path.starts_with(dir))
     });
     let findings = code_with(
         &sources,
         &["ErrorCode"],
-        "Kafka's codes are named at the doors only",
+        "only listeners and clients use Kafka's error codes",
     );
-    check("error codes stay at the doors", findings);
+    check("error codes stay in listeners and clients", findings);
 }
 
-/// What is decoded from network, disk or configuration is never trusted.
+/// Bytes from the network, the disk or the configuration are never trusted.
 #[test]
 fn decoders_do_not_panic() {
     let decoders = [
@@ -256,7 +260,7 @@ fn decoders_do_not_panic() {
         "src/cluster/codec.rs",
     ];
     let mut sources = source::rust();
-    sources.retain(|source| decoders.iter().any(|place| source.path.starts_with(place)));
+    sources.retain(|source| decoders.iter().any(|prefix| source.path.starts_with(prefix)));
     let words = [
         ".unwrap()",
         "get_unchecked",
@@ -264,6 +268,6 @@ fn decoders_do_not_panic() {
         "unreachable!(",
         "panic!(",
     ];
-    let findings = code_with(&sources, &words, "these bytes come from outside");
+    let findings = code_with(&sources, &words, "the input is untrusted, so return an error");
     check("decoders do not panic", findings);
 }

@@ -1,14 +1,15 @@
-//! The files that are checked, and their code without comments and literals.
+//! Reads the files to check, and separates their code from comments and literals.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// One Rust file.
+/// A Rust file of the repository, both as written and reduced to its code.
 #[derive(Clone)]
-pub(crate) struct Source {
-    /// From the root of the repository.
+pub(crate) struct Source/*>SourceFile*/ {
+    /// The file's path, relative to the repository's root.
     pub(crate) path: String,
+    /// The file's content, as written.
     pub(crate) text: String,
     /// `text` with comments and literals blanked out, line for line.
     pub(crate) code: String,
@@ -20,15 +21,16 @@ impl Source {
         Self { path, text, code }
     }
 
-    /// Only tests, benches and examples use it.
+    /// Returns whether the file is a test, a benchmark or an example, judging by its path.
     pub(crate) fn is_test(&self) -> bool {
-        let parts = ["/tests/", "/benches/", "/examples/", "/conformance/"];
+        let test_dirs = ["/tests/", "/benches/", "/examples/", "/conformance/"];
         self.path.starts_with("tests/") && !self.is_simulation()
             || self.path.ends_with("_test.rs")
-            || parts.iter().any(|part| self.path.contains(part))
+            || test_dirs.iter().any(|dir| self.path.contains(dir))
     }
 
-    /// The simulator and its checkers are held to the product's rules.
+    /// Returns whether the file is part of the simulator or its checkers, which follow the
+    /// product's rules although they are under `tests/`.
     pub(crate) fn is_simulation(&self) -> bool {
         let crates = ["fuzz", "history", "sim", "simkafka", "workload"];
         crates
@@ -36,84 +38,91 @@ impl Source {
             .any(|name| self.path.starts_with(&format!("tests/{name}/")))
     }
 
-    pub(crate) fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
+    /// Returns the lines without comments and literals, numbered from 1.
+    pub(crate) fn lines/*>code_lines*/(&self) -> impl Iterator<Item = (usize, &str)> {
         (1..).zip(self.code.lines())
     }
 
-    /// Numbered lines of code up to a `#[cfg(test)] mod … {`.
+    /// Returns the numbered lines of code before the first `#[cfg(test)] mod … {`. A test file has
+    /// none.
     pub(crate) fn product_lines(&self) -> impl Iterator<Item = (usize, &str)> {
         let end = if self.is_test() {
             0
         } else {
             let lines: Vec<&str> = self.code.lines().collect();
-            let tests = lines.windows(2).position(|pair| {
+            let tests_start = lines.windows(2).position(|pair| {
                 pair[0].starts_with("#[cfg(test)]")
                     && pair[1].starts_with("mod ")
                     && pair[1].ends_with('{')
             });
-            tests.unwrap_or(lines.len())
+            tests_start.unwrap_or(lines.len())
         };
         self.lines().take(end)
     }
 
-    /// The room that it belongs to, if any.
-    pub(crate) fn room(&self) -> Option<&str> {
-        let place = match self.path.strip_prefix("src/") {
-            Some(place) => place,
+    /// Returns the name of the crate's directory for a file under `src/` or `bench/`, otherwise
+    /// `None`.
+    pub(crate) fn room/*>crate_name*/(&self) -> Option<&str> {
+        let relative = match self.path.strip_prefix("src/") {
+            Some(relative) => relative,
             None => self.path.strip_prefix("bench/").and(Some(&*self.path))?,
         };
-        place.split_once('/').map(|p| p.0)
+        relative.split_once('/').map(|(name, _)| name)
     }
 }
 
-pub(crate) fn root() -> PathBuf {
+pub(crate) fn root/*>repository_root*/() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Every file of the repository with one of these endings, as (path, text).
-pub(crate) fn files(endings: &[&str]) -> Vec<(String, String)> {
-    let mut found = Vec::new();
+/// Returns the relative path and the text of every file in the repository that ends with one of
+/// `suffixes`, sorted by path. Panics if there is none.
+pub(crate) fn files/*>read_files*/(suffixes: &[&str]) -> Vec<(String, String)> {
+    let mut matching = Vec::new();
     walk(&root(), &mut |path| {
         let relative = path.strip_prefix(root()).expect("walked from the root");
         let relative = relative.to_string_lossy().into_owned();
-        if endings.iter().any(|ending| relative.ends_with(ending)) {
-            let text = fs::read_to_string(path).unwrap_or_else(|e| panic!("{relative}: {e}"));
-            found.push((relative, text));
+        if suffixes.iter().any(|suffix| relative.ends_with(suffix)) {
+            let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{relative}: {error}"));
+            matching.push((relative, text));
         }
     });
-    found.sort();
-    assert!(!found.is_empty(), "no files that end with {endings:?}");
-    found
+    matching.sort();
+    assert!(!matching.is_empty(), "no files that end with {suffixes:?}");
+    matching
 }
 
-pub(crate) fn rust() -> Vec<Source> {
-    static ALL: LazyLock<Vec<Source>> = LazyLock::new(|| {
+/// Returns all Rust files of the repository. They are read only once per process.
+pub(crate) fn rust/*>rust_files*/() -> Vec<Source> {
+    static ALL/*>SOURCES*/: LazyLock<Vec<Source>> = LazyLock::new(|| {
         let files = files(&[".rs"]).into_iter();
         files.map(|(path, text)| Source::new(path, text)).collect()
     });
     ALL.clone()
 }
 
-/// The files that are built for use: no tests, and no module that is declared under `#[cfg(test)]`.
-pub(crate) fn product(mut sources: Vec<Source>) -> Vec<Source> {
-    let mut for_tests = Vec::new();
+/// Removes test files from `sources`, and the modules that are declared under `#[cfg(test)]`.
+pub(crate) fn product/*>product_files*/(mut sources: Vec<Source>) -> Vec<Source> {
+    let mut test_paths = Vec::new();
     for source in &sources {
         let file = source.path.trim_end_matches(".rs");
-        let folder = file.trim_end_matches("/lib").trim_end_matches("/mod");
+        let dir = file.trim_end_matches("/lib").trim_end_matches("/mod");
         let lines: Vec<&str> = source.code.lines().collect();
         for pair in lines.windows(2).filter(|pair| pair[0] == "#[cfg(test)]") {
             let declared = pair[1].split_once("mod ");
             if let Some(name) = declared.and_then(|(_, rest)| rest.strip_suffix(';')) {
-                for_tests.extend([format!("{folder}/{name}.rs"), format!("{folder}/{name}/")]);
+                test_paths.extend([format!("{dir}/{name}.rs"), format!("{dir}/{name}/")]);
             }
         }
     }
-    sources.retain(|s| !s.is_test() && !for_tests.iter().any(|place| s.path.starts_with(place)));
+    sources.retain(|s| !s.is_test() && !test_paths.iter().any(|prefix| s.path.starts_with(prefix)));
     sources
 }
 
-fn walk(dir: &Path, visit: &mut impl FnMut(&Path)) {
-    let entries = fs::read_dir(dir).unwrap_or_else(|e| panic!("{}: {e}", dir.display()));
+/// Calls `visit` for every file below `dir`, except for build output, git's data and a broker's
+/// data.
+fn walk/*>visit_files*/(dir: &Path, visit: &mut impl FnMut(&Path)) {
+    let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     for entry in entries {
         let path = entry.expect("read a directory").path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -128,15 +137,16 @@ fn walk(dir: &Path, visit: &mut impl FnMut(&Path)) {
     }
 }
 
-/// Blanks comments, strings and characters; lines stay where they are.
-pub(crate) fn blank(text: &str) -> String {
+/// Replaces comments, string literals and character literals with spaces. Lines and columns are
+/// preserved.
+pub(crate) fn blank/*>blank_non_code*/(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let (length, keep) = token(rest, out.chars().last());
+        let (length, is_code) = token(rest, out.chars().last());
         let length = length.max(first.len_utf8());
         let (token, after) = rest.split_at(length);
-        if keep {
+        if is_code {
             out.push_str(token);
         } else {
             out.extend(token.chars().map(|c| if c == '\n' { c } else { ' ' }));
@@ -146,32 +156,36 @@ pub(crate) fn blank(text: &str) -> String {
     out
 }
 
-/// Every string literal with its quotes, and the line on which it starts.
-pub(crate) fn strings(text: &str) -> Vec<(usize, &str)> {
-    let mut found = Vec::new();
+/// Returns every string literal, including its quotes, with the line on which it starts.
+pub(crate) fn strings/*>string_literals*/(text: &str) -> Vec<(usize, &str)> {
+    let mut literals = Vec::new();
     let mut rest = text;
     let mut line = 1;
     let mut before = None;
     while let Some(first) = rest.chars().next() {
         let (length, is_code) = token(rest, before);
         let (token, after) = rest.split_at(length.max(first.len_utf8()));
+        // A token that is neither code, a comment nor a character literal is a string.
         if !is_code && !['/', '\''].contains(&first) {
-            found.push((line, token));
+            literals.push((line, token));
         }
         line += token.matches('\n').count();
-        (rest, before) = (after, token.chars().last());
+        rest = after;
+        before = token.chars().last();
     }
-    found
+    literals
 }
 
-/// The bytes of the token at the start of `rest`, and whether it is code.
-fn token(rest: &str, before: Option<char>) -> (usize, bool) {
+/// Returns the length in bytes of the comment or literal that starts `rest`, and `false`. Returns
+/// `(0, true)` if `rest` starts with other code. `before` is the preceding character.
+fn token/*>scan_token*/(rest: &str, before: Option<char>) -> (usize, bool) {
     if rest.starts_with("//") {
         return (rest.find('\n').unwrap_or(rest.len()), false);
     }
     if rest.starts_with("/*") {
-        return (rest.find("*/").map_or(rest.len(), |at| at + 2), false);
+        return (rest.find("*/").map_or(rest.len(), |position| position + 2), false);
     }
+    // An `r` at the end of an identifier doesn't start a raw string.
     let in_word = before.is_some_and(|c| c.is_alphanumeric() || c == '_');
     if !in_word && let Some(length) = raw_string(rest) {
         return (length, false);
@@ -185,34 +199,38 @@ fn token(rest: &str, before: Option<char>) -> (usize, bool) {
     }
 }
 
-fn string(rest: &str) -> usize {
+/// Returns the length, including quotes, of the string literal that starts `rest`.
+fn string/*>string_literal_bytes*/(rest: &str) -> usize {
     let mut escaped = false;
-    for (at, c) in rest.char_indices().skip(1) {
+    for (position, c) in rest.char_indices().skip(1) {
         match c {
             _ if escaped => escaped = false,
             '\\' => escaped = true,
-            '"' => return at + 1,
+            '"' => return position + 1,
             _ => {}
         }
     }
     rest.len()
 }
 
-fn raw_string(rest: &str) -> Option<usize> {
+/// Returns the length of the raw string literal that starts `rest`, if there is one.
+fn raw_string/*>raw_string_bytes*/(rest: &str) -> Option<usize> {
     let after = rest.strip_prefix("br").or_else(|| rest.strip_prefix('r'))?;
     let hashes = after.len() - after.trim_start_matches('#').len();
     let body = after[hashes..].strip_prefix('"')?;
     let close = format!("\"{}", "#".repeat(hashes));
     let start = rest.len() - body.len();
-    let end = body.find(&close).map(|at| start + at + close.len());
+    let end = body.find(&close).map(|position| start + position + close.len());
     Some(end.unwrap_or(rest.len()))
 }
 
-/// A character literal; a lifetime is none.
-fn character(rest: &str) -> Option<usize> {
+/// Returns the length of the character literal that starts `rest`. Returns `None` for a lifetime or
+/// anything else.
+fn character/*>char_literal_bytes*/(rest: &str) -> Option<usize> {
     let body = rest.strip_prefix('\'')?;
     if body.starts_with('\\') {
-        return body[2..].find('\'').map(|at| at + 4);
+        // The 4 bytes are both quotes, the backslash and the character after it.
+        return body[2..].find('\'').map(|position| position + 4);
     }
     let first = body.chars().next()?;
     body[first.len_utf8()..]
@@ -220,15 +238,15 @@ fn character(rest: &str) -> Option<usize> {
         .then(|| first.len_utf8() + 2)
 }
 
-/// Whether `word` stands in `line`, not as a part of a longer name.
+/// Returns whether `line` contains `word` other than as a part of a longer identifier.
 pub(crate) fn has_word(line: &str, word: &str) -> bool {
-    let named = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '_');
-    line.match_indices(word).any(|(at, _)| {
+    let is_name_char = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '_');
+    line.match_indices(word).any(|(position, _)| {
         let starts = word.starts_with(|c: char| c.is_alphanumeric());
         let ends = word.ends_with(|c: char| c.is_alphanumeric());
-        let before = line[..at].chars().last();
-        let after = line[at + word.len()..].chars().next();
-        !(starts && named(before) || ends && named(after))
+        let before = line[..position].chars().last();
+        let after = line[position + word.len()..].chars().next();
+        !(starts && is_name_char(before) || ends && is_name_char(after))
     })
 }
 

@@ -1,18 +1,20 @@
-//! Users read the words that they know from Kafka and Raft.
+//! Checks that text for users has the terms that they know from Kafka and Raft.
 //!
-//! Users' text is: string literals of product code, the comments that clap prints as help, the
-//! README and the docs. What programs read is not text and keeps its released spelling: a literal of
-//! one word (a JSON key or value), a word in capitals (a table column), and anything in backticks.
+//! That text consists of the string literals of product code, the comments that clap prints as
+//! help, the README and the docs. Names that programs read keep their released spelling, and are
+//! skipped: a literal of one word (a JSON key or value), a word in capitals (a table column), and
+//! anything in backticks.
 
 use crate::source::{self, Source};
 use crate::{Finding, check};
 
-/// Crates that only developers run.
-const NOT_FOR_USERS: [&str; 3] = ["tests/sim/", "tests/workload/", "tests/fuzz/"];
+/// The directories of crates that only developers run. Their text is not checked.
+const NOT_FOR_USERS/*>DEVELOPER_CRATES*/: [&str; 3] = ["tests/sim/", "tests/workload/", "tests/fuzz/"];
 
-/// (what is refused, what to say instead). In a pattern, `|` separates the choices for one word, `.` is
-/// the end of a clause, and `#` is a number or a placeholder.
-const RETIRED: &[(&str, &str)] = &[
+/// The patterns of refused phrases, each with the wording to use instead. In a pattern, `|`
+/// separates the choices for one word, `.` is the end of a clause, and `#` is a number or a
+/// placeholder.
+const RETIRED/*>RETIRED_PHRASES*/: &[(&str, &str)] = &[
     (
         "a|the|this|that|its|their|no|each|every|one|only|last|another|other|own|new|whose copy",
         "replica",
@@ -44,11 +46,11 @@ const RETIRED: &[(&str, &str)] = &[
     ("floor|floors", "layer"),
 ];
 
-/// Honest uses. A retired phrase passes if it overlaps one of these.
-const HONEST: &[&str] = &[
-    // The verb.
+/// The patterns of legitimate uses. A retired phrase passes if it overlaps one of these.
+const HONEST/*>ALLOWED_PHRASES*/: &[&str] = &[
+    // "Copies" as a verb.
     "copies a|an|the|it|them|its|their|each|every|all|what|no|nothing|bytes|records|files|data",
-    // A copy of something that is no partition.
+    // A copy of something other than a partition.
     "copy|copies of a|an|the|its|this|each|every|that file|files|directory|disk|map|header|bytes|buffer",
     "copy|copies of a|an|the|its|this|each|every|that data|node's directory",
     "backup|memory|extra copy|copies",
@@ -62,7 +64,7 @@ const HONEST: &[&str] = &[
 fn no_retired_words_in_users_text() {
     let mut findings = Vec::new();
     for source in source::product(source::rust()) {
-        if !NOT_FOR_USERS.iter().any(|at| source.path.starts_with(at)) {
+        if !NOT_FOR_USERS.iter().any(|dir| source.path.starts_with(dir)) {
             let texts = literals(&source).into_iter().chain(help(&source));
             findings.extend(texts.flat_map(|(line, text)| refused(&source.path, line, &text)));
         }
@@ -75,48 +77,51 @@ fn no_retired_words_in_users_text() {
     check("users read the field's words", findings);
 }
 
-/// The string literals of product code that have several words, each with its first line.
-fn literals(source: &Source) -> Vec<(usize, String)> {
-    let lines = source.product_lines().count();
-    let all = source::strings(&source.text).into_iter();
-    all.filter(|(line, text)| *line <= lines && text.contains(' '))
+/// Returns the string literals of product code that have several words, each with its first line.
+fn literals/*>message_literals*/(source: &Source) -> Vec<(usize, String)> {
+    let product_line_count = source.product_lines().count();
+    let strings = source::strings(&source.text).into_iter();
+    strings.filter(|(line, text)| *line <= product_line_count && text.contains(' '))
         .map(|(line, text)| (line, text.replace("\\\n", "\n").replace("\\n", ";")))
         .collect()
 }
 
-/// The doc comments in and above the types that derive from clap, each with its first line.
-fn help(source: &Source) -> Vec<(usize, String)> {
-    let mut found = Vec::new();
+/// Returns the doc comments in and above the types that derive a clap trait, each with its first
+/// line.
+fn help/*>clap_help_texts*/(source: &Source) -> Vec<(usize, String)> {
+    let mut texts = Vec::new();
     let mut comment: Option<(usize, String)> = None;
     let mut in_clap = false;
     for ((number, code), line) in source.product_lines().zip(source.text.lines()) {
         if let Some(text) = line.trim_start().strip_prefix("///") {
-            let (_, all) = comment.get_or_insert((number, String::new()));
-            all.extend([text, "\n"]);
+            let (_, joined) = comment.get_or_insert((number, String::new()));
+            joined.extend([text, "\n"]);
             continue;
         }
         let derives = ["Parser", "Args", "Subcommand", "ValueEnum"];
         in_clap |=
-            code.starts_with("#[derive") && derives.iter().any(|d| source::has_word(code, d));
-        found.extend(comment.take().filter(|_| in_clap));
+            code.starts_with("#[derive") && derives.iter().any(|name| source::has_word(code, name));
+        texts.extend(comment.take().filter(|_| in_clap));
         in_clap &= !code.starts_with('}');
     }
-    found
+    texts
 }
 
-fn refused(path: &str, first_line: usize, text: &str) -> Vec<Finding> {
+/// Returns a finding for each retired phrase in `text`, which begins at `first_line` of the file
+/// `path`.
+fn refused/*>find_retired_phrases*/(path: &str, first_line: usize, text: &str) -> Vec<Finding> {
     let words = words(text);
-    let honest: Vec<_> = HONEST.iter().flat_map(|p| places(&words, p)).collect();
+    let allowed: Vec<_> = HONEST.iter().flat_map(|p| places(&words, p)).collect();
     let mut findings = Vec::new();
-    for (pattern, instead) in RETIRED {
-        for place in places(&words, pattern) {
-            if !honest
+    for (pattern, replacement) in RETIRED {
+        for range in places(&words, pattern) {
+            if !allowed
                 .iter()
-                .any(|h| h.start < place.end && place.start < h.end)
+                .any(|exception| exception.start < range.end && range.start < exception.end)
             {
-                let said: Vec<&str> = words[place.clone()].iter().map(|w| &*w.1).collect();
-                let what = format!("\"{}\": say {instead}", said.join(" "));
-                findings.push(Finding::new(path, first_line + words[place.start].0, what));
+                let phrase: Vec<&str> = words[range.clone()].iter().map(|(_, word)| &**word).collect();
+                let message = format!("\"{}\": use {replacement}", phrase.join(" "));
+                findings.push(Finding::new(path, first_line + words[range.start].0, message));
             }
         }
     }
@@ -124,38 +129,40 @@ fn refused(path: &str, first_line: usize, text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Where `pattern` stands among the words.
-fn places(words: &[(usize, String)], pattern: &str) -> Vec<std::ops::Range<usize>> {
-    let pattern: Vec<Vec<&str>> = pattern.split(' ').map(|w| w.split('|').collect()).collect();
+/// Returns the index range of each match of `pattern` in `words`.
+fn places/*>match_pattern*/(words: &[(usize, String)], pattern: &str) -> Vec<std::ops::Range<usize>> {
+    let pattern: Vec<Vec<&str>> = pattern.split(' ').map(|word| word.split('|').collect()).collect();
     let windows = words.windows(pattern.len()).enumerate();
     windows
-        .filter(|(_, window)| window.iter().zip(&pattern).all(|(w, p)| p.contains(&&*w.1)))
-        .map(|(at, _)| at..at + pattern.len())
+        .filter(|(_, window)| window.iter().zip(&pattern).all(|(word, choices)| choices.contains(&&*word.1)))
+        .map(|(start, _)| start..start + pattern.len())
         .collect()
 }
 
-/// The words of a text in lower case, each with its line from 0. A number or a placeholder is `#`, the end
-/// of a clause is `.`, and what programs read is `_`.
-fn words(text: &str) -> Vec<(usize, String)> {
+/// Splits `text` into lower-case words, each with its line, counted from 0. A number or a
+/// placeholder becomes `#`, the end of a clause `.`, and a name that programs read `_`.
+fn words/*>split_words*/(text: &str) -> Vec<(usize, String)> {
     let in_word = |c: char| c.is_alphanumeric() || "_-'/=".contains(c);
     let mut words = Vec::new();
     let mut line = 0;
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let run = rest.find(|c| !in_word(c)).unwrap_or(rest.len());
-        let closed = |by: char, inside: &dyn Fn(char) -> bool| {
-            let end = rest[1..].find(|c| c == by || !inside(c))? + 1;
-            (end > 1 && rest[end..].starts_with(by)).then_some(end + 1)
+        let word_bytes = rest.find(|c| !in_word(c)).unwrap_or(rest.len());
+        let delimited_bytes = |closer: char, is_allowed: &dyn Fn(char) -> bool| {
+            let end = rest[1..].find(|c| c == closer || !is_allowed(c))? + 1;
+            (end > 1 && rest[end..].starts_with(closer)).then_some(end + 1)
         };
         let (length, word) = match first {
-            '`' => (closed('`', &|c| c != '\n').unwrap_or(1), "_".to_owned()),
-            '{' => (closed('}', &|c| c != ' ').unwrap_or(1), "#".to_owned()),
-            '"' if rest.len() < text.len() => (closed('"', &in_word).unwrap_or(1), ".".to_owned()),
+            '`' => (delimited_bytes('`', &|c| c != '\n').unwrap_or(1), "_".to_owned()),
+            '{' => (delimited_bytes('}', &|c| c != ' ').unwrap_or(1), "#".to_owned()),
+            // Skip a single quoted word, such as a JSON key. A quote at the very start opens the
+            // literal itself.
+            '"' if rest.len() < text.len() => (delimited_bytes('"', &in_word).unwrap_or(1), ".".to_owned()),
             '.' | ',' | ';' | ':' | '(' | ')' | '|' => (1, ".".to_owned()),
-            _ if run == 0 => (first.len_utf8(), String::new()),
-            _ if first.is_ascii_digit() => (run, "#".to_owned()),
-            _ if run > 1 && !rest[..run].contains(char::is_lowercase) => (run, "_".to_owned()),
-            _ => (run, rest[..run].to_lowercase()),
+            _ if word_bytes == 0 => (first.len_utf8(), String::new()),
+            _ if first.is_ascii_digit() => (word_bytes, "#".to_owned()),
+            _ if word_bytes > 1 && !rest[..word_bytes].contains(char::is_lowercase) => (word_bytes, "_".to_owned()),
+            _ => (word_bytes, rest[..word_bytes].to_lowercase()),
         };
         if !word.is_empty() {
             words.push((line, word));
@@ -168,7 +175,7 @@ fn words(text: &str) -> Vec<(usize, String)> {
 }
 
 #[test]
-fn old_words_are_refused_and_honest_uses_pass() {
+fn old_words_are_refused_and_honest_uses_pass/*>retired_words_are_refused_and_legitimate_uses_pass*/() {
     for text in [
         "this copy begins here",
         "{count} copies are missing",

@@ -1,9 +1,10 @@
-//! What must not stand in the repository.
+//! Code and text that must not appear in the repository.
 
 use crate::source::{self, Source, has_word};
 use crate::{Finding, check};
 
-fn everywhere(rule: &str, sources: &[Source], words: &[&str]) {
+/// Fails `rule` if the code of any of `sources`, including tests, contains one of `words`.
+fn everywhere/*>assert_words_absent*/(rule: &str, sources: &[Source], words: &[&str]) {
     let mut findings = Vec::new();
     for source in sources {
         for (number, line) in source.lines() {
@@ -21,6 +22,7 @@ fn nothing_is_left_undone() {
     everywhere("nothing is left undone", &source::rust(), &words);
     let mut findings = Vec::new();
     for (path, text) in source::files(&[".rs", ".md", ".toml", ".py", ".go", ".java"]) {
+        // The markers are split, so that this file doesn't contain them.
         let marks = [
             concat!("TO", "DO"),
             concat!("FIX", "ME"),
@@ -57,11 +59,11 @@ fn an_ignored_test_names_the_recipe_that_runs_it() {
     check("no test is just ignored", findings);
 }
 
-/// A test may pause between two polls.
+/// Only product code is checked, because a test may sleep between two polls.
 #[test]
 fn no_thread_of_the_product_sleeps() {
-    let because = "it holds up whatever else this thread serves";
-    let findings = crate::code_with(&source::rust(), &["thread::sleep"], because);
+    let reason = "it blocks all other work of this thread";
+    let findings = crate::code_with(&source::rust(), &["thread::sleep"], reason);
     check("no sleeping threads", findings);
 }
 
@@ -71,22 +73,23 @@ fn no_lint_is_switched_off_for_dead_code() {
     everywhere("no dead code", &source::rust(), &words);
 }
 
-/// What is said is about the project, never about one machine.
+/// The repository describes the project, and never the paths of one developer's machine.
 #[test]
 fn no_path_of_one_machine() {
-    let places = [
+    // The paths are split, so that this file doesn't contain them.
+    let local_paths = [
         concat!("/wo", "rk/"),
         concat!("/ro", "ot/"),
         concat!("/ho", "me/"),
         concat!("../sha", "red"),
     ];
-    let endings = [
+    let suffixes = [
         ".rs", ".md", ".toml", ".py", ".go", ".java", ".xml", "Justfile", "/run",
     ];
     let mut findings = Vec::new();
-    for (path, text) in source::files(&endings) {
+    for (path, text) in source::files(&suffixes) {
         for (number, line) in (1..).zip(text.lines()) {
-            if places.iter().any(|place| line.contains(place)) {
+            if local_paths.iter().any(|local_path| line.contains(local_path)) {
                 findings.push(Finding::new(&path, number, line.trim()));
             }
         }
