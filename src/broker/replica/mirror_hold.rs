@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use corelog_base::{HoldState, MirrorHold, Offset, Role, TimestampMs};
+use corelog_partition::LevelTime;
 
 use super::cx::Cx;
 use super::mirror_facts::{
@@ -189,7 +190,11 @@ fn held_from/*>hold_start*/(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
     }
     let topic = cx.image.topic(replica.assigned.key.topic)?;
     let applies = !topic.has_own_retention() && !hold_time(cx).is_zero();
-    latest_facts(replica).source_start.filter(|_| applies)
+    // A former primary keeps everything until the first report: the new primary may have raised
+    // its retention since the switch.
+    let facts = latest_facts(replica);
+    let until_reported = (facts.level == LevelTime::Never).then_some(Offset(0));
+    facts.source_start.or(until_reported).filter(|_| applies)
 }
 
 /// Returns the first offset that reverse mirroring has not copied. `None` unless records are held

@@ -365,3 +365,14 @@ fn a_trim_gives_up_corrupt_records_that_have_not_gone_back() {
     delete_records(&mut harness, 14);
     assert_eq!(start(&mut harness), 14);
 }
+
+#[test]
+fn a_former_primary_deletes_nothing_before_its_source_is_reported() {
+    let mut fixture = promoted(7);
+    set_target(&mut fixture, Role::Fenced, 3, true);
+    set_target(&mut fixture, Role::Mirror, 4, false);
+    fixture.core.retention.set(Some(Offset(15)));
+    assert_eq!(start_after(&mut fixture, HOUR), 0);
+    report_source(&mut fixture, source_log(12, 20));
+    assert_eq!(start_after(&mut fixture, HOUR), 12);
+}
