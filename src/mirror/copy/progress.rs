@@ -314,6 +314,15 @@ impl Progress {
         self.end = ends.end;
     }
 
+    /// Records the response to an append or a trim of the current session.
+    pub(super) fn record_append(&mut self, mut ends: MirrorEnds) {
+        // A trim reports the high watermark at its arrival. The append before it may not have been
+        // committed then.
+        ends.end = ends.end.max(self.end);
+        self.reached(ends);
+        self.succeeded();
+    }
+
     /// Clears the problem and the failure count.
     pub(super) fn succeeded/*>record_success*/(&mut self) {
         self.trouble = None;

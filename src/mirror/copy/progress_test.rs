@@ -177,3 +177,16 @@ fn a_last_gap_is_named_and_is_no_lag_until_the_log_grows() {
     progress.passed_over(&empty_answer(10), now);
     assert_eq!(progress.lag_records(), 5);
 }
+
+#[test]
+fn a_trim_behind_an_append_does_not_lower_the_end() {
+    let mut progress = Progress::default();
+    progress.saw(Offset(13), Instant::now());
+    for (log_start, end) in [(10, 13), (12, 12)] {
+        progress.record_append(MirrorEnds {
+            log_start: Offset(log_start),
+            end: Offset(end),
+        });
+    }
+    assert_eq!((progress.log_start, progress.lag_records()), (Offset(12), 0));
+}

@@ -170,8 +170,7 @@ async fn confirm/*>await_appends*/(
         let ends = append.ends.answer().await?;
         drop(append.memory);
         let mut progress = tracker.lock();
-        progress.reached(ends);
-        progress.succeeded();
+        progress.record_append(ends);
         if let Some(Range { start, end }) = append.skipped {
             progress.skipped_offsets += end.0.abs_diff(start.0);
             tracing::warn!(
