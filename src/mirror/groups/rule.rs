@@ -156,9 +156,9 @@ impl OffsetPair<'_> {
             },
             (_, Some(sender)) => self.follow(sender, author, ends),
             // The offsets of a group that has moved expire at the sender.
-            (_, None) if note.had_members || usage == ReceiverUse::Commits => {
-                (OffsetState::Moved, None)
-            }
+            (_, None) if note.had_members => (OffsetState::Moved, None),
+            // A commit for another partition doesn't show that anybody reads this one.
+            (_, None) if usage == ReceiverUse::Commits => (OffsetState::Orphaned, None),
             // A consumer without membership leaves no trace while it waits at the log's end.
             (_, None) if usage == ReceiverUse::OtherTopics && receiver >= Some(ends.source.0) => {
                 (OffsetState::Orphaned, None)

@@ -122,9 +122,11 @@ fn an_expiry_at_the_sender_deletes_no_offset_of_a_group_that_has_moved() {
     let mut clusters = Clusters::mirrored_at(1000);
     clusters.usage = ReceiverUse::OtherTopics;
     clusters.check(None, Orphaned, Some(1000));
+    clusters.usage = ReceiverUse::Commits;
+    clusters.check(None, Orphaned, Some(1000));
     for usage in [
-        ReceiverUse::Commits,
         ReceiverUse::Members,
+        ReceiverUse::Commits,
         ReceiverUse::Unused,
     ] {
         clusters.usage = usage;

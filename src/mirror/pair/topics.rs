@@ -47,7 +47,9 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
         .await?
     {
         let is_selected = scope.selection.matches(&name);
-        let blocks = reason.blocks(scope.direction);
+        // A failback may have left the clients on the source's older topic of this name.
+        let is_ambiguous = is_switch && is_selected && matches!(reason, Unpaired::PromotedRecreated);
+        let blocks = reason.blocks(scope.direction) || is_ambiguous;
         // `run` compares in both directions, and reports each warning once.
         let is_reported = scope.direction == SwitchDirection::ToDestination
             && !matches!(reason, Unpaired::Excluded);
