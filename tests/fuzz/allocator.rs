@@ -1,4 +1,4 @@
-//! An allocator that counts what a thread takes.
+//! A global allocator that counts the allocations and live bytes of each thread.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -6,25 +6,29 @@ use std::cell::Cell;
 
 use mimalloc::MiMalloc;
 
-/// The product's allocator, counting; a test names it as its `#[global_allocator]`.
+/// Wraps mimalloc, the product's allocator, and counts allocations per thread. A test installs it
+/// as its `#[global_allocator]`.
 #[derive(Debug)]
-pub struct Counting;
+pub struct Counting/*>CountingAllocator*/;
 
-/// What a piece of code took.
+/// The heap usage of a piece of code, as reported by [`measure`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Usage {
-    /// Calls that took or moved memory.
+pub struct Usage/*>MemoryUsage*/ {
+    /// The number of allocations and reallocations.
     pub allocations: u64,
-    /// The most bytes held at once, beyond what was held before.
+    /// The peak of allocated bytes, not counting those that were allocated before the code ran.
     pub peak_bytes: usize,
 }
 
+/// The allocation counters of one thread.
 #[derive(Clone, Copy)]
-struct Counters {
+struct Counters/*>ThreadCounters*/ {
     allocations: u64,
-    /// Freed bytes may have been taken by another thread, so this can fall below zero.
-    held: isize,
-    peak: isize,
+    /// Bytes allocated minus bytes freed. Negative if the thread has freed enough memory that other
+    /// threads allocated.
+    held/*>live_bytes*/: isize,
+    /// The maximum of the live bytes since the innermost [`measure`] call began.
+    peak/*>peak_bytes*/: isize,
 }
 
 thread_local! {
@@ -32,27 +36,30 @@ thread_local! {
         const { Cell::new(Counters { allocations: 0, held: 0, peak: 0 }) };
 }
 
+/// Records one call of the allocator in this thread's counters.
 #[inline]
-fn count(taken: usize, freed: usize) {
-    // A thread that is ending has no counters any more, and nobody to read them.
+fn count/*>update_counters*/(allocated_bytes: usize, freed_bytes: usize) {
+    // The counters of an exiting thread may be gone. Nothing reads them then.
     let _ = COUNTERS.try_with(|cell| {
         let mut counters = cell.get();
-        counters.allocations += u64::from(taken > 0);
+        counters.allocations += u64::from(allocated_bytes > 0);
         counters.held = counters
             .held
-            .saturating_add_unsigned(taken)
-            .saturating_sub_unsigned(freed);
+            .saturating_add_unsigned(allocated_bytes)
+            .saturating_sub_unsigned(freed_bytes);
         counters.peak = counters.peak.max(counters.held);
         cell.set(counters);
     });
 }
 
-/// The bytes that this thread has taken and not freed; 0 unless [`Counting`] is installed.
+/// Returns the bytes that this thread has allocated and not freed. Always 0 unless [`Counting`] is
+/// installed.
 pub fn held_bytes() -> isize {
     COUNTERS.with(|cell| cell.get().held)
 }
 
-/// Runs `code` and says what this thread took meanwhile; nothing unless [`Counting`] is installed.
+/// Runs `code`, and returns its result with this thread's heap usage during the call. The usage is
+/// zero unless [`Counting`] is installed.
 pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Usage) {
     let before = COUNTERS.with(|cell| {
         let counters = cell.get();
@@ -63,7 +70,7 @@ pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Usage) {
         counters
     });
     let value = code();
-    // Whoever measures around this keeps the highest of all.
+    // Restore the overall peak, in case this call is nested in another measurement.
     let after = COUNTERS.with(|cell| {
         let counters = cell.get();
         cell.set(Counters {
@@ -79,33 +86,33 @@ pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Usage) {
     (value, usage)
 }
 
-// SAFETY: every call goes to mimalloc unchanged; counting takes no memory.
+// SAFETY: every call is forwarded to mimalloc unchanged, and counting does not allocate.
 unsafe impl GlobalAlloc for Counting {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size(), 0);
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size(), 0);
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(0, layout.size());
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.dealloc(pointer, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size, layout.size());
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.realloc(pointer, layout, size) }
     }
 }
@@ -118,7 +125,7 @@ mod tests {
     static ALLOCATOR: Counting = Counting;
 
     #[test]
-    fn peak_and_calls() {
+    fn peak_and_calls/*>measure_reports_the_peak_and_the_number_of_allocations*/() {
         let ((), usage) = measure(|| {
             drop(std::hint::black_box(vec![1u8; 1000]));
             drop(std::hint::black_box(vec![1u8; 3000]));
@@ -131,14 +138,14 @@ mod tests {
     #[test]
     fn bytes_are_held_until_they_are_freed() {
         let before = held_bytes();
-        let taken = std::hint::black_box(vec![1u8; 1000]);
+        let buffer = std::hint::black_box(vec![1u8; 1000]);
         assert_eq!(held_bytes() - before, 1000);
-        drop(taken);
+        drop(buffer);
         assert_eq!(held_bytes(), before);
     }
 
     #[test]
-    fn one_within_another() {
+    fn one_within_another/*>measurements_can_be_nested*/() {
         let ((), usage) = measure(|| {
             drop(std::hint::black_box(vec![1u8; 3000]));
             let ((), inner) = measure(|| drop(std::hint::black_box(vec![1u8; 1000])));

@@ -1,19 +1,21 @@
-//! Seeds in a file: one a line, `label hex`; empty lines and lines with `#` are skipped.
+//! Reads corpus files. Each line is one seed input in the form `label hex`. Empty lines and lines
+//! that start with `#` are skipped.
 
 use std::fmt::Write;
 use std::path::Path;
 
-/// One input, and what it is called.
+/// A labelled input from which the fuzzer derives its mutations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Seed {
     pub label: String,
     pub bytes: Vec<u8>,
 }
 
-/// The seeds of a file; none if the file does not exist.
+/// Reads the seeds of a corpus file. Returns an empty list if the file does not exist.
 ///
 /// # Panics
-/// If a line is not `label hex`, for the corpus is part of the source.
+/// If the file is unreadable or a line is not `label hex`. The corpus is part of the source tree,
+/// so that is a bug.
 pub fn read_corpus(path: &Path) -> Vec<Seed> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
@@ -28,8 +30,9 @@ pub fn read_corpus(path: &Path) -> Vec<Seed> {
         .collect()
 }
 
-pub(crate) fn parse(line: &str) -> Option<Seed> {
-    // An empty input is a label with nothing behind it.
+/// Parses a `label hex` line. Returns `None` if the hex digits are invalid.
+pub(crate) fn parse/*>parse_seed*/(line: &str) -> Option<Seed> {
+    // A label without digits stands for an empty input.
     let (label, digits) = line
         .trim_end()
         .split_once(' ')
@@ -48,7 +51,7 @@ pub(crate) fn parse(line: &str) -> Option<Seed> {
     })
 }
 
-/// Bytes as they stand in a corpus.
+/// Formats bytes as lower-case hex digits, as in a corpus file.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
@@ -62,7 +65,7 @@ mod tests {
 
     #[test]
     fn a_line_is_a_seed() {
-        let seed = parse("v3 00ff7a").expect("it is a seed");
+        let seed = parse("v3 00ff7a").expect("the line is valid");
         assert_eq!(
             (seed.label.as_str(), hex(&seed.bytes).as_str()),
             ("v3", "00ff7a")

@@ -1,14 +1,17 @@
-//! Fuzzing of decoders inside ordinary tests, the comparison with frames that releases wrote, an
-//! allocator that counts, and a timer for `cargo bench`. The product never uses it.
+//! Test tools for codecs: a fuzzer that runs inside ordinary tests, a comparison with the frames of
+//! released versions, a counting allocator, and a timer for `cargo bench`. The product never uses
+//! this crate.
 //!
-//! A room that reads bytes from outside keeps a folder of small seeds beside its code and a test
-//! that hands each decoder to [`Fuzz::run`]: seeds as they are first, then a number of mutations,
-//! or mutations for a time (`just fuzz`). A run fails on a panic and on memory beyond four times the input and 64 KiB; it
-//! prints the input as a line for the corpus, which is then the regression test.
+//! A crate that decodes untrusted bytes keeps a corpus of small seeds beside its code, and has a
+//! test that passes each decoder to [`Fuzz::run`]. A run tries the unchanged seeds first. Then it
+//! tries a number of mutations, or mutations for a given time (`just fuzz`).
+//!
+//! A run fails if the decoder panics, or allocates more than four times the input plus 64 KiB. It
+//! prints the failing input as a corpus line. Add that line to the corpus as a regression test.
 //!
 //! ```no_run
 //! #[global_allocator]
-//! static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
+//! static ALLOCATOR: corelog_fuzz::CountingAllocator = corelog_fuzz::CountingAllocator;
 //!
 //! let fuzz = corelog_fuzz::Fuzz::from_env(1);
 //! let seeds = corelog_fuzz::read_corpus(std::path::Path::new("corpus/frame.hex"));

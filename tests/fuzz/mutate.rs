@@ -1,12 +1,13 @@
-//! Changes that decoders of lengths and counts stumble over.
+//! Random mutations that provoke bugs in the decoding of lengths and counts.
 
 use corelog_base::Random;
 
-/// Inputs stay small: a decoder's mistakes are in lengths, not in bulk.
+/// The maximum size of a mutated input. Small inputs suffice, because the bugs of a decoder are in
+/// its handling of lengths.
 const INPUT_BYTES_MAX: usize = 4096;
 
-/// Values at the edges of lengths and counts, big-endian and as variable-length integers.
-const EDGES: [&[u8]; 12] = [
+/// Boundary values of lengths and counts, as big-endian integers and as varints.
+const EDGES/*>BOUNDARY_VALUES*/: [&[u8]; 12] = [
     &[0x00],
     &[0xff],
     &[0x80],
@@ -21,54 +22,63 @@ const EDGES: [&[u8]; 12] = [
     &[0x80, 0x80, 0x80, 0x80, 0x80, 0x01],
 ];
 
-/// One to four changes of `input`; `other` lends pieces.
-pub fn mutate(random: &mut Random, input: &[u8], other: &[u8]) -> Vec<u8> {
+/// Returns a copy of `input` with one to four random mutations. A mutation may splice in a suffix
+/// of `donor`.
+pub fn mutate(random: &mut Random, input: &[u8], donor: &[u8]) -> Vec<u8> {
     let mut bytes = input.to_vec();
     for _ in 0..=random.below(4) {
-        change(random, &mut bytes, other);
+        change(random, &mut bytes, donor);
     }
     bytes.truncate(INPUT_BYTES_MAX);
     bytes
 }
 
-fn change(random: &mut Random, bytes: &mut Vec<u8>, other: &[u8]) {
-    let at = index(random, bytes.len() + 1);
-    let end = at + index(random, (bytes.len() - at).min(16) + 1);
+/// Applies one mutation of a random kind at a random position.
+fn change/*>mutate_once*/(random: &mut Random, bytes: &mut Vec<u8>, donor: &[u8]) {
+    let position = index(random, bytes.len() + 1);
+    let end = position + index(random, (bytes.len() - position).min(16) + 1);
     match random.below(8) {
-        0 => bytes.truncate(at),
-        1 => drop(bytes.drain(at..end)),
+        0 => bytes.truncate(position),
+        1 => drop(bytes.drain(position..end)),
+        // Duplicate a range.
         2 => {
-            let piece = bytes[at..end].to_vec();
-            drop(bytes.splice(at..at, piece));
+            let piece = bytes[position..end].to_vec();
+            drop(bytes.splice(position..position, piece));
         }
+        // Replace the tail with a suffix of the donor.
         3 => {
-            let from = index(random, other.len() + 1);
-            drop(bytes.splice(at.., other[from..].iter().copied()));
+            let donor_start = index(random, donor.len() + 1);
+            drop(bytes.splice(position.., donor[donor_start..].iter().copied()));
         }
+        // Replace a range with up to 8 random bytes.
         4 => {
             let mut piece = vec![0; index(random, 9)];
             random.fill(&mut piece);
-            drop(bytes.splice(at..end, piece));
+            drop(bytes.splice(position..end, piece));
         }
+        // Flip a bit.
         5 => {
-            if let Some(byte) = bytes.get_mut(at) {
+            if let Some(byte) = bytes.get_mut(position) {
                 *byte ^= 1 << random.below(8);
             }
         }
+        // Increment or decrement a byte.
         6 => {
-            if let Some(byte) = bytes.get_mut(at) {
+            if let Some(byte) = bytes.get_mut(position) {
                 *byte = byte.wrapping_add(if random.chance(500) { 1 } else { 0xff });
             }
         }
+        // Overwrite with a boundary value.
         _ => {
-            let edge = EDGES[index(random, EDGES.len())];
-            let end = (at + edge.len()).min(bytes.len());
-            drop(bytes.splice(at..end, edge.iter().copied()));
+            let boundary = EDGES[index(random, EDGES.len())];
+            let end = (position + boundary.len()).min(bytes.len());
+            drop(bytes.splice(position..end, boundary.iter().copied()));
         }
     }
 }
 
-fn index(random: &mut Random, bound: usize) -> usize {
+/// Returns a random index in `0..bound`.
+fn index/*>random_index*/(random: &mut Random, bound: usize) -> usize {
     random.below(bound as u64) as usize
 }
 
@@ -82,8 +92,8 @@ mod tests {
             let mut random = Random::new(seed);
             let mut bytes = b"some input".to_vec();
             for _ in 0..2000 {
-                let other = bytes.clone();
-                bytes = mutate(&mut random, &bytes, &other);
+                let donor = bytes.clone();
+                bytes = mutate(&mut random, &bytes, &donor);
                 assert!(bytes.len() <= INPUT_BYTES_MAX);
             }
             bytes

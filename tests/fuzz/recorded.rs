@@ -1,4 +1,4 @@
-//! Compares today's codecs with the frames that released versions wrote.
+//! Compares the current codecs with the frames that released versions wrote.
 //!
 //! A file in `tests/released/frames` has one section per release, such as `[0e51eca]`, with lines
 //! of `name hex`. A section lists only the frames that the release added or changed. The last
@@ -10,24 +10,29 @@ use std::path::Path;
 
 use crate::corpus::{Seed, hex, parse};
 
+/// The heading of the section for frames that no release has written yet.
 const UNRELEASED: &str = "[unreleased]";
 
-/// A named value with its codec. Fields of the value differ from each other, so that a swap of two
-/// fields changes the bytes.
-pub struct Sample {
+/// A named value with its codec, to be compared with a recorded frame. The fields of the value
+/// should differ from each other, so that swapping two fields changes the bytes.
+pub struct Sample/*>FrameSample*/ {
     name: String,
-    /// From today's encoder.
+    /// The output of the current encoder.
     bytes: Vec<u8>,
     decodes_to_value: Box<Decodes>,
+    /// Accepts compatible changes of the encoding. If `None`, the bytes must match exactly.
     is_extension: Option<Extension>,
 }
 
-type Decodes = dyn Fn(&[u8]) -> bool;
-/// Takes the bytes of a release, and today's.
-type Extension = fn(&[u8], &[u8]) -> bool;
+/// Returns whether the bytes decode to the value of a sample.
+type Decodes/*>DecodeCheck*/ = dyn Fn(&[u8]) -> bool;
+/// Returns whether the current bytes (second argument) are a compatible extension of the released
+/// bytes (first argument).
+type Extension/*>ExtensionCheck*/ = fn(&[u8], &[u8]) -> bool;
 
 impl Sample {
-    /// `name` is the first word of the recorded line. It stays when code is renamed.
+    /// Creates a sample by encoding `value`. `name` is the label of the recorded line, and must not
+    /// change when code is renamed.
     pub fn new<T: PartialEq + 'static>(
         name: &str,
         value: T,
@@ -42,22 +47,23 @@ impl Sample {
         }
     }
 
-    /// Allows today's bytes to differ from those of a release. `is_extension` takes both, the
-    /// released ones first, and checks that today's only add what the release ignores.
+    /// Allows the current bytes to differ from those of a release. `is_extension` receives both,
+    /// the released ones first. It checks that the current bytes only add what the release ignores.
     #[must_use]
-    pub fn extended(self, is_extension: Extension) -> Self {
+    pub fn extended/*>allow_extension*/(self, is_extension: Extension) -> Self {
         Self {
             is_extension: Some(is_extension),
             ..self
         }
     }
 
-    /// The value as today's encoder writes it.
+    /// Returns the value as the current encoder writes it.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// What is wrong with today's codec, given the bytes of a release.
+    /// Describes how the current codec is incompatible with the `released` bytes. Returns `None` if
+    /// it is compatible.
     fn mismatch(&self, released: &[u8]) -> Option<String> {
         let is_extension = |check: Extension| check(released, &self.bytes);
         if !(self.decodes_to_value)(released) {
@@ -77,11 +83,11 @@ impl Sample {
 /// If a recorded frame has no sample, decodes to another value, or is now encoded differently. Also
 /// if a sample isn't recorded.
 pub fn check_recorded(file: &str, samples: &[Sample]) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/frames");
-    let path = folder.join(file);
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/frames");
+    let path = dir.join(file);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"));
     let expected = with_unreleased(&text, samples);
-    let expected = expected.unwrap_or_else(|found| panic!("{file}:\n{}", found.join("\n")));
+    let expected = expected.unwrap_or_else(|mismatches| panic!("{file}:\n{}", mismatches.join("\n")));
     if text != expected && std::env::var_os("CORELOG_REWRITE").is_some() {
         fs::write(&path, expected).unwrap_or_else(|error| panic!("{file}: {error}"));
         return;
@@ -93,7 +99,8 @@ pub fn check_recorded(file: &str, samples: &[Sample]) {
     );
 }
 
-/// The released sections of `text`, followed by today's new frames. The error lists each mismatch.
+/// Returns the expected file content: the released sections of `text`, followed by an
+/// `[unreleased]` section with the new and changed frames. The error lists each mismatch.
 fn with_unreleased(text: &str, samples: &[Sample]) -> Result<String, Vec<String>> {
     let released = text.lines().take_while(|line| *line != UNRELEASED);
     let released = released.collect::<Vec<_>>().join("\n");
@@ -104,31 +111,32 @@ fn with_unreleased(text: &str, samples: &[Sample]) -> Result<String, Vec<String>
             Some(sample) => sample.mismatch(bytes),
             None => Some("has no sample".to_owned()),
         };
-        mismatches.extend(mismatch.map(|what| format!("{release} {label} {what}")));
+        mismatches.extend(mismatch.map(|problem| format!("{release} {label} {problem}")));
     }
     let mut names = BTreeSet::new();
-    let mut new = String::new();
+    let mut unreleased = String::new();
     for sample in samples {
         let name = &sample.name;
         assert!(names.insert(name), "two samples are named {name}");
         let latest = frames.iter().rfind(|(_, frame)| frame.label == *name);
         if latest.is_none_or(|(_, frame)| frame.bytes != sample.bytes) {
+            // A frame must survive a round trip before it is recorded.
             let mismatch = sample.mismatch(&sample.bytes);
-            mismatches.extend(mismatch.map(|what| format!("{UNRELEASED} {name} {what}")));
-            new += &format!("{name} {}\n", hex(&sample.bytes));
+            mismatches.extend(mismatch.map(|problem| format!("{UNRELEASED} {name} {problem}")));
+            unreleased += &format!("{name} {}\n", hex(&sample.bytes));
         }
     }
     if !mismatches.is_empty() {
         return Err(mismatches);
     }
-    if !new.is_empty() {
-        new = format!("\n{UNRELEASED}\n{new}");
+    if !unreleased.is_empty() {
+        unreleased = format!("\n{UNRELEASED}\n{unreleased}");
     }
-    Ok(format!("{}\n{new}", released.trim_end()))
+    Ok(format!("{}\n{unreleased}", released.trim_end()))
 }
 
-/// Each frame of a file, with the heading of its section.
-fn frames(text: &str) -> Vec<(&str, Seed)> {
+/// Parses the frames of a file, each with the heading of its section.
+fn frames/*>parse_frames*/(text: &str) -> Vec<(&str, Seed)> {
     let mut release = "";
     let mut frames = Vec::new();
     for line in text.lines() {
@@ -150,11 +158,11 @@ macro_rules! assert_each_variant {
     ($values:expr, [$($pattern:pat),+ $(,)?] $(, never_sent: $never:pat)? $(,)?) => {{
         let mut missing = vec![$(stringify!($pattern)),+];
         for value in $values {
-            let found = match value {
+            let matched = match value {
                 $($pattern => stringify!($pattern),)+
                 $($never => panic!("a sample is one of {}", stringify!($never)),)?
             };
-            missing.retain(|pattern| *pattern != found);
+            missing.retain(|pattern| *pattern != matched);
         }
         assert!(missing.is_empty(), "no sample of {missing:?}");
     }};
@@ -166,17 +174,18 @@ mod tests {
 
     const RELEASED: &str = "# Pairs.\n\n[one]\npair 0102\n";
 
-    /// Two bytes in this order, and then `tail`, which the decoder ignores.
+    /// Returns a sample that encodes two bytes in the given order, followed by a `tail` that its
+    /// decoder ignores.
     fn pair(name: &str, order: [usize; 2], tail: &[u8]) -> Sample {
-        let encode = |pair: &[u8; 2]| [&order.map(|at| pair[at]), tail].concat();
+        let encode = |pair: &[u8; 2]| [&order.map(|index| pair[index]), tail].concat();
         Sample::new(name, [1, 2], encode, move |bytes| {
-            Some(order.map(|at| bytes[at]))
+            Some(order.map(|index| bytes[index]))
         })
     }
 
     fn check(text: &str, samples: &[Sample], expected: Result<&str, &str>) {
-        let found = with_unreleased(text, samples).map_err(|found| found.join("\n"));
-        assert_eq!(found.as_deref().map_err(String::as_str), expected);
+        let actual = with_unreleased(text, samples).map_err(|lines| lines.join("\n"));
+        assert_eq!(actual.as_deref().map_err(String::as_str), expected);
     }
 
     #[test]

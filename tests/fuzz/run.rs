@@ -7,46 +7,54 @@ use corelog_base::Random;
 
 use crate::{Seed, hex, measure, mutate};
 
-/// Memory that a decoder may hold: this many times its input, and a fixed part.
-const INPUT_FACTOR: usize = 4;
-const FIXED_BYTES: usize = 64 << 10;
+/// The bytes that a decoder may allocate per byte of input, in addition to [`FIXED_BYTES`].
+const INPUT_FACTOR/*>MEMORY_PER_INPUT_BYTE*/: usize = 4;
+/// The bytes that a decoder may allocate regardless of the size of its input.
+const FIXED_BYTES/*>MEMORY_BASE_BYTES*/: usize = 64 << 10;
 
-/// Mutations that a run tries however slow the machine is, so that a busy one proves something.
+/// The minimum number of mutations per run, so that a timed run is meaningful even on a busy
+/// machine.
 const MUTATIONS_MIN: u64 = 500;
 
-/// How long a run takes.
+/// The condition that ends a fuzz run.
 #[derive(Clone, Copy, Debug)]
-enum Limit {
+enum Limit/*>RunLimit*/ {
+    /// Stop after this time.
     Time(Duration),
-    /// So many mutations, whatever time they take; each run then prints what it saw.
+    /// Stop after this many mutations, however long they take. The run then prints its statistics.
     Mutations(u64),
 }
 
-/// How long, and from which seed.
+/// A mutation fuzzer, configured with the length of its runs and a random seed.
 #[derive(Clone, Debug)]
 pub struct Fuzz {
     limit: Limit,
+    /// The seed of the random generator that chooses the mutations.
     seed: u64,
 }
 
-/// What a run saw.
+/// The statistics of one fuzz run.
 #[derive(Clone, Copy, Default, Debug)]
-struct Seen {
+struct Seen/*>RunStats*/ {
+    /// The number of inputs tried.
     inputs: u64,
-    /// The most that the target held beyond four times its input.
+    /// The largest amount by which the target's peak memory exceeded four times its input.
     excess_bytes: usize,
 }
 
 impl Fuzz {
-    /// The same few mutations on every machine. `CORELOG_FUZZ_SECONDS` sets a time for all of `targets` together, and
-    /// `CORELOG_FUZZ_INPUTS` a number of mutations for each. The seed of a failure is printed and repeated by
-    /// `CORELOG_FUZZ_SEED`.
+    /// Configures a fuzzer from the environment. By default it tries the same few mutations on
+    /// every machine.
+    ///
+    /// `CORELOG_FUZZ_SECONDS` sets a total time, which is divided by `target_count`.
+    /// `CORELOG_FUZZ_INPUTS` sets the number of mutations per target. `CORELOG_FUZZ_SEED` replays
+    /// the seed that a failure has printed.
     ///
     /// # Panics
     /// If a variable is not a number.
-    pub fn from_env(targets: u32) -> Fuzz {
+    pub fn from_env(target_count: u32) -> Fuzz {
         let time = number("CORELOG_FUZZ_SECONDS").map(Duration::from_secs);
-        let time = time.map(|time| Limit::Time(time / targets.max(1)));
+        let time = time.map(|time| Limit::Time(time / target_count.max(1)));
         let mutations = number("CORELOG_FUZZ_INPUTS").map(Limit::Mutations);
         Fuzz {
             limit: mutations
@@ -56,78 +64,81 @@ impl Fuzz {
         }
     }
 
-    /// Every seed as it is, then mutations until the limit, but no fewer than 500. Gives the number
-    /// of inputs.
+    /// Calls `target` with each unchanged seed, and then with mutations until the limit is reached,
+    /// but at least 500. Returns the number of inputs.
     ///
     /// # Panics
-    /// If `target` panics or holds too much memory; the input is printed first.
+    /// If `target` panics or allocates too much memory. The input is printed first.
     pub fn run(&self, name: &str, seeds: &[Seed], target: impl FnMut(&[u8])) -> u64 {
-        let mut fixed = seeds.iter();
-        let make = |random: &mut Random| match fixed.next() {
+        let mut unchanged = seeds.iter();
+        let generate = |random: &mut Random| match unchanged.next() {
             Some(seed) => seed.bytes.clone(),
             None => {
-                let one = pick(random, seeds);
-                let other = pick(random, seeds);
-                mutate(random, one, other)
+                let input = pick(random, seeds);
+                let donor = pick(random, seeds);
+                mutate(random, input, donor)
             }
         };
-        self.run_made(name, seeds.len() as u64, make, target)
+        self.run_made(name, seeds.len() as u64, generate, target)
     }
 
-    /// As [`Fuzz::run`], with inputs that `make` makes: the first `fixed` of them count beside the
-    /// limit.
+    /// Like [`Fuzz::run`], but takes its inputs from `generate`. The first `fixed_count` inputs do
+    /// not count toward the limit.
     ///
     /// # Panics
     /// As [`Fuzz::run`].
-    pub fn run_made(
+    pub fn run_made/*>run_generated*/(
         &self,
         name: &str,
-        fixed: u64,
-        mut make: impl FnMut(&mut Random) -> Vec<u8>,
+        fixed_count: u64,
+        mut generate: impl FnMut(&mut Random) -> Vec<u8>,
         mut target: impl FnMut(&[u8]),
     ) -> u64 {
         let mut random = Random::new(self.seed);
         let start = Instant::now();
-        let mut seen = Seen::default();
-        while seen.inputs < fixed || !self.is_over(seen.inputs - fixed, start) {
-            let input = make(&mut random);
-            let held = check(name, self.seed, &input, &mut target);
-            let excess = held.saturating_sub(input.len() * INPUT_FACTOR);
-            seen.excess_bytes = seen.excess_bytes.max(excess);
-            seen.inputs += 1;
+        let mut stats = Seen::default();
+        while stats.inputs < fixed_count || !self.is_over(stats.inputs - fixed_count, start) {
+            let input = generate(&mut random);
+            let peak_bytes = check(name, self.seed, &input, &mut target);
+            let excess = peak_bytes.saturating_sub(input.len() * INPUT_FACTOR);
+            stats.excess_bytes = stats.excess_bytes.max(excess);
+            stats.inputs += 1;
         }
         if let Limit::Mutations(_) = self.limit {
-            let inputs = seen.inputs;
-            let excess = seen.excess_bytes;
-            let took = start.elapsed();
-            eprintln!("{name}: {inputs} inputs, 4 x input + {excess} bytes at most, {took:.1?}");
+            let inputs = stats.inputs;
+            let excess = stats.excess_bytes;
+            let elapsed = start.elapsed();
+            eprintln!("{name}: {inputs} inputs, 4 x input + {excess} bytes at most, {elapsed:.1?}");
         }
-        seen.inputs
+        stats.inputs
     }
 
-    fn is_over(&self, mutations: u64, start: Instant) -> bool {
+    fn is_over/*>has_reached_limit*/(&self, mutations: u64, start: Instant) -> bool {
         match self.limit {
             Limit::Time(time) => mutations >= MUTATIONS_MIN && start.elapsed() >= time,
-            Limit::Mutations(wanted) => mutations >= wanted.max(MUTATIONS_MIN),
+            Limit::Mutations(count) => mutations >= count.max(MUTATIONS_MIN),
         }
     }
 }
 
-fn number(name: &str) -> Option<u64> {
+/// Parses the environment variable `name` as a number. Returns `None` if it is not set.
+fn number/*>env_number*/(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse();
     Some(number.unwrap_or_else(|_| panic!("{name} is not a number")))
 }
 
-fn pick<'a>(random: &mut Random, seeds: &'a [Seed]) -> &'a [u8] {
+/// Returns the bytes of a random seed, or an empty input if there are no seeds.
+fn pick/*>pick_seed*/<'a>(random: &mut Random, seeds: &'a [Seed]) -> &'a [u8] {
     match seeds.len() {
         0 => &[],
         n => &seeds[random.below(n as u64) as usize].bytes,
     }
 }
 
-/// The most that the target held.
-fn check(name: &str, seed: u64, input: &[u8], target: &mut impl FnMut(&[u8])) -> usize {
+/// Calls `target` with one input, and asserts the memory limit. Returns the peak of allocated
+/// bytes.
+fn check/*>check_input*/(name: &str, seed: u64, input: &[u8], target: &mut impl FnMut(&[u8])) -> usize {
     let report = Report {
         name,
         seed,
@@ -138,7 +149,7 @@ fn check(name: &str, seed: u64, input: &[u8], target: &mut impl FnMut(&[u8])) ->
     let allowed = input.len() * INPUT_FACTOR + FIXED_BYTES;
     assert!(
         usage.peak_bytes <= allowed,
-        "{name} held {} bytes for an input of {}, allowed are {allowed}",
+        "{name} allocated {} bytes for an input of {} bytes; the limit is {allowed}",
         usage.peak_bytes,
         input.len(),
     );
@@ -146,8 +157,8 @@ fn check(name: &str, seed: u64, input: &[u8], target: &mut impl FnMut(&[u8])) ->
     usage.peak_bytes
 }
 
-/// Prints the input when the target has failed, as a line for the corpus.
-struct Report<'a> {
+/// Prints the input as a corpus line when dropped, unless the target has passed.
+struct Report/*>FailureGuard*/<'a> {
     name: &'a str,
     seed: u64,
     input: &'a [u8],
@@ -171,6 +182,7 @@ mod tests {
     use super::*;
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
+    /// Returns whether the fuzzer finds an input on which `target` fails.
     fn fails(target: impl FnMut(&[u8])) -> bool {
         let seeds = [Seed {
             label: "seed".to_owned(),
@@ -184,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_as_often_as_it_is_told() {
+    fn runs_as_often_as_it_is_told/*>runs_the_configured_number_of_mutations*/() {
         let fuzz = Fuzz {
             limit: Limit::Mutations(2_000),
             seed: 1,
@@ -200,8 +212,8 @@ mod tests {
         assert_eq!((runs, inputs.len()), (2_001, 2_001));
         assert_eq!(inputs[0], 3);
         let mut lengths = 0..;
-        let make = |_: &mut Random| vec![0; lengths.next().unwrap_or(0)];
-        assert_eq!(fuzz.run_made("target", 3, make, |_| ()), 2_003);
+        let generate = |_: &mut Random| vec![0; lengths.next().unwrap_or(0)];
+        assert_eq!(fuzz.run_made("target", 3, generate, |_| ()), 2_003);
     }
 
     #[test]
@@ -220,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn passes_what_is_sound() {
+    fn passes_what_is_sound/*>passes_a_correct_target*/() {
         assert!(!fails(|input| assert!(
             str::from_utf8(input).is_ok() || !input.is_ascii()
         )));

@@ -1,10 +1,12 @@
-//! The time of one call, for `cargo bench`.
+//! Measures the time per call of a function, for `cargo bench`.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
+/// The number of timed rounds from which the median is taken.
 const ROUNDS: usize = 21;
-const ROUND_MIN: Duration = Duration::from_millis(50);
+/// The minimum duration of a timed round. The calls per round are doubled until it is reached.
+const ROUND_MIN/*>ROUND_DURATION_MIN*/: Duration = Duration::from_millis(50);
 
 /// Prints the time per call of `code`: the median and the range of several rounds.
 pub fn time<T>(name: &str, mut code: impl FnMut() -> T) {
@@ -19,8 +21,8 @@ pub fn time<T>(name: &str, mut code: impl FnMut() -> T) {
     }
     let mut times = [(); ROUNDS].map(|()| round(calls) / calls);
     times.sort();
-    let least = times[0];
+    let fastest = times[0];
     let median = times[ROUNDS / 2];
-    let most = times[ROUNDS - 1];
-    println!("{name}: {median:.1?} ({least:.1?} to {most:.1?})");
+    let slowest = times[ROUNDS - 1];
+    println!("{name}: {median:.1?} ({fastest:.1?} to {slowest:.1?})");
 }

@@ -1,38 +1,45 @@
-//! What can be wrong with a history.
+//! The anomalies that the checker can find in a history.
 
 use crate::history::Key;
 
+/// The property that an [`Anomaly`] violates.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Kind {
-    /// Acknowledged or read once, below the highest offset of a later read of everything, and not in it.
+pub enum Kind/*>AnomalyKind*/ {
+    /// A record was acknowledged or read, but is missing from a later full read that reached higher
+    /// offsets.
     LostWrite,
-    /// Acknowledged or read once, and above all that a later read of everything found.
+    /// A record was acknowledged or read, but a later full read ended before it.
     Unseen,
-    /// One value at two offsets.
+    /// One value was read at two offsets.
     Duplicate,
-    /// Two values at one offset, or a value elsewhere than where it was acknowledged.
+    /// Two values have the same offset, or a value was read at another offset than the acknowledged
+    /// one.
     InconsistentOffsets,
-    /// A write that failed was read, or one of an aborted transaction.
+    /// An aborted read: a consumer read a record whose write failed, or whose transaction was
+    /// aborted.
     G1a,
-    /// A process's later send was acknowledged below its earlier one.
+    /// A later send of a process was acknowledged at an offset that is not above its earlier send.
     NonmonotonicSend,
-    /// A process read on, and came back.
+    /// A consumer went back to an earlier offset without a seek.
     NonmonotonicPoll,
-    /// A process read on, and jumped over a record.
+    /// A consumer skipped a record without a seek.
     PollSkip,
-    /// Read with other bytes than were sent, before its send was invoked, or never sent at all.
+    /// A record was read with other bytes than were sent, before its send was invoked, or without
+    /// ever being sent.
     Altered,
-    /// Read before the commit of its transaction was invoked.
+    /// A record was read as committed before the commit of its transaction was invoked.
     PrecommittedRead,
-    /// A part of a transaction is there, and another part is not.
+    /// Some records of a transaction are visible, and others are missing.
     TornTransaction,
     /// The workload made no final read of a partition that it wrote to.
     NoFinalRead,
-    /// The broker did not do what it must: start, answer, refuse, recover. Scenarios report this, not the checker.
+    /// The broker failed to start, respond, reject or recover as required. Fault scenarios report
+    /// this kind, not the checker.
     Unavailable,
 }
 
 impl Kind {
+    /// Returns the name that reports use, such as `lost-write`.
     pub fn name(self) -> &'static str {
         match self {
             Kind::LostWrite => "lost-write",
@@ -52,10 +59,13 @@ impl Kind {
     }
 }
 
+/// A consistency violation in one partition of a history.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Anomaly {
     pub kind: Kind,
+    /// The affected partition.
     pub key: Key,
+    /// A description of the values and offsets involved.
     pub details: String,
 }
 

@@ -1,4 +1,4 @@
-//! The checks, one property each.
+//! Checks a history for anomalies, with one function per property.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,11 @@ use super::fates::{Fate, Fates};
 use super::{Anomaly, Kind};
 use crate::history::{Action, History, Key, Operation, Process, Value, View};
 
-/// Everything that is wrong with a history that has ended, sorted; empty if it keeps the promise.
+/// The maximum number of skipped offsets that one anomaly lists.
+const REPORTED_SKIPS_MAX: usize = 10;
+
+/// Checks a finished history, and returns its anomalies in sorted order. The list is empty if the
+/// history is consistent.
 pub fn check(history: &History) -> Vec<Anomaly> {
     let mut checker = Checker::default();
     for operation in history.operations() {
@@ -18,31 +22,34 @@ pub fn check(history: &History) -> Vec<Anomaly> {
             checker.order(operation.process);
         }
     }
-    let mut found = Vec::new();
+    let mut anomalies = Vec::new();
     for (key, facts) in &mut checker.keys {
         facts.is_compacted = history.compacts(*key);
         if facts.last(View::All).is_none() && !facts.sent.is_empty() {
             let kind = Kind::NoFinalRead;
             let key = *key;
             let details = String::new();
-            found.push(Anomaly { kind, key, details });
+            anomalies.push(Anomaly { kind, key, details });
         }
     }
-    found.extend(checker.anomalies());
-    found.sort();
-    found
+    anomalies.extend(checker.anomalies());
+    anomalies.sort();
+    anomalies
 }
 
-/// Judges a history that is still growing. It keeps each record once, however often it is polled.
+/// Checks a history incrementally, while it still grows. It stores each record once, however often
+/// the record is polled.
 #[derive(Default)]
-pub struct Checker {
-    keys: BTreeMap<Key, Facts>,
-    fates: Fates,
-    ordered: BTreeSet<Process>,
+pub struct Checker/*>HistoryChecker*/ {
+    keys/*>partitions*/: BTreeMap<Key, Facts>,
+    fates/*>transactions*/: Fates,
+    /// The processes whose sends must be written in the order of their values.
+    ordered/*>ordered_processes*/: BTreeSet<Process>,
 }
 
 impl Checker {
-    /// The operations of one process come in their order. An operation may come twice: first without its outcome.
+    /// Records an operation. The operations of each process must be added in their order. An
+    /// operation may be added twice, the first time without its outcome.
     pub fn add(&mut self, operation: &Operation) {
         if let Action::End {
             transaction,
@@ -56,64 +63,67 @@ impl Checker {
         }
     }
 
-    /// As [`History::order`].
-    pub fn order(&mut self, process: Process) {
+    /// Declares that the sends of `process` are written in the order of their values, like
+    /// [`History::order`].
+    pub fn order/*>mark_ordered*/(&mut self, process: Process) {
         self.ordered.insert(process);
     }
 
-    /// Everything that is wrong so far, sorted.
+    /// Returns the anomalies in the operations added so far, sorted and without duplicates.
     pub fn anomalies(&self) -> Vec<Anomaly> {
-        let fates = self.fates_with_reads();
-        let mut found = Vec::new();
+        let transactions = self.fates_with_reads();
+        let mut anomalies = Vec::new();
         for (key, facts) in &self.keys {
             let mut report = |kind, details| {
                 let key = *key;
-                found.push(Anomaly { kind, key, details });
+                anomalies.push(Anomaly { kind, key, details });
             };
             facts.check_offsets(&mut report);
             facts.check_sends(&self.ordered, &mut report);
-            facts.check_sources(&fates, &mut report);
+            facts.check_sources(&transactions, &mut report);
             let views: BTreeSet<View> = facts.runs.iter().map(|run| run.view).collect();
             for view in views {
-                let promised = Promised::new(facts, view, &fates);
-                for whole in facts.wholes.iter().filter(|whole| whole.view == view) {
-                    promised.check_losses(whole, &mut report);
+                let expected = Promised::new(facts, view, &transactions);
+                for full_read in facts.wholes.iter().filter(|full_read| full_read.view == view) {
+                    expected.check_losses(full_read, &mut report);
                 }
-                promised.check_polls(&mut report);
+                expected.check_polls(&mut report);
             }
         }
-        found.sort();
-        found.dedup();
-        found
+        anomalies.sort();
+        anomalies.dedup();
+        anomalies
     }
 
-    /// One record of a transaction that was read as committed proves the commit: then all others must be there.
-    fn fates_with_reads(&self) -> Fates {
-        let mut fates = self.fates.clone();
+    /// Returns the transaction outcomes, refined by what consumers have read. Reading one record as
+    /// committed proves the commit, so all other records of that transaction must be present.
+    fn fates_with_reads/*>infer_transaction_outcomes*/(&self) -> Fates {
+        let mut transactions = self.fates.clone();
         for facts in self.keys.values() {
             for (_, read) in facts.reads().filter(|(view, _)| *view == View::Committed) {
                 if let Some(transaction) = facts.within(read.value) {
-                    fates.add_read(transaction, read.at);
+                    transactions.add_read(transaction, read.at);
                 }
             }
         }
-        fates
+        transactions
     }
 }
 
 impl Facts {
-    /// After a loss, offsets are given out again.
+    /// Reports values with several offsets, and offsets with several values. Each era is checked
+    /// separately, because offsets are reused after a loss.
     fn check_offsets(&self, report: &mut impl FnMut(Kind, String)) {
         let mut by_offset: BTreeMap<(usize, i64), BTreeSet<Value>> = BTreeMap::new();
         let mut by_value: BTreeMap<(usize, Value), BTreeSet<i64>> = BTreeMap::new();
         for (_, read) in self.reads() {
-            let life = self.life(read.at);
+            let era = self.life(read.at);
             by_offset
-                .entry((life, read.offset))
+                .entry((era, read.offset))
                 .or_default()
                 .insert(read.value);
             by_value
-                .entry((life, read.value))
+                .entry((era, read.value))
                 .or_default()
                 .insert(read.offset);
         }
@@ -122,15 +132,15 @@ impl Facts {
                 report(Kind::Duplicate, format!("{value:?} at {offsets:?}"));
             }
         }
-        for Place { at, offset, value } in &self.acknowledged {
-            let life = self.life(*at);
-            by_offset.entry((life, *offset)).or_default().insert(*value);
-            let later = (life..=self.losses.len()).filter_map(|life| by_value.get(&(life, *value)));
-            // Where a partition has doubted, the batch may have been written before, too: see
-            // `Kind::Duplicate` above. A reader may know that place only.
-            let is_first = |read: &BTreeSet<i64>| read.iter().all(|first| first < offset);
-            let later = later.filter(|read| !(self.has_doubted && is_first(read)));
-            for read in later.filter(|read| !read.contains(offset)) {
+        for Place { at: time, offset, value } in &self.acknowledged {
+            let era = self.life(*time);
+            by_offset.entry((era, *offset)).or_default().insert(*value);
+            let later_reads = (era..=self.losses.len()).filter_map(|era| by_value.get(&(era, *value)));
+            // A partition that lost its producer state may write a retried batch twice, which also
+            // excuses duplicates above. Readers may have seen only the earlier write.
+            let is_earlier_write = |read: &BTreeSet<i64>| read.iter().all(|first| first < offset);
+            let later_reads = later_reads.filter(|read| !(self.has_doubted && is_earlier_write(read)));
+            for read in later_reads.filter(|read| !read.contains(offset)) {
                 let details = format!("{value:?} acknowledged at {offset}, read at {read:?}");
                 report(Kind::InconsistentOffsets, details);
             }
@@ -142,10 +152,12 @@ impl Facts {
         }
     }
 
-    fn check_sources(&self, fates: &Fates, report: &mut impl FnMut(Kind, String)) {
-        for (view, Place { at, offset, value }) in self.reads() {
+    /// Reports reads of values that were never sent, whose send failed, or whose transaction was
+    /// aborted or not yet committed.
+    fn check_sources/*>check_read_origins*/(&self, transactions: &Fates, report: &mut impl FnMut(Kind, String)) {
+        for (view, Place { at: time, offset, value }) in self.reads() {
             let details = || format!("{value:?} read at {offset}");
-            let Some(sent) = self.sent.get(&value).filter(|sent| sent.invoked <= at) else {
+            let Some(sent) = self.sent.get(&value).filter(|sent| sent.invoked <= time) else {
                 report(Kind::Altered, details());
                 continue;
             };
@@ -155,9 +167,9 @@ impl Facts {
             if view == View::All {
                 continue;
             }
-            match fates.of(sent.within) {
+            match transactions.of(sent.within) {
                 Fate::Aborted => report(Kind::G1a, details()),
-                Fate::Committed { invoked, .. } | Fate::Either(invoked) if invoked > at => {
+                Fate::Committed { invoked, .. } | Fate::Either(invoked) if invoked > time => {
                     report(Kind::PrecommittedRead, details());
                 }
                 _ => {}
@@ -165,7 +177,8 @@ impl Facts {
         }
     }
 
-    fn check_sends(&self, ordered: &BTreeSet<Process>, report: &mut impl FnMut(Kind, String)) {
+    /// Reports batches of one process that were acknowledged out of order.
+    fn check_sends/*>check_send_order*/(&self, ordered: &BTreeSet<Process>, report: &mut impl FnMut(Kind, String)) {
         for (process, batches) in &self.batches {
             let mut batches: Vec<_> = batches.iter().collect();
             let is_ordered = ordered.contains(process) && !self.has_doubted;
@@ -173,12 +186,13 @@ impl Facts {
                 batches.sort_by_key(|batch| batch.first);
             }
             for pair in batches.windows(2) {
-                let one = pair[0];
-                let two = pair[1];
-                let is_after = is_ordered || two.invoked >= one.completed;
-                let same_life = self.life(one.completed) == self.life(two.completed);
-                if is_after && same_life && two.base <= one.last {
-                    let details = format!("{process:?} sent {}, then {}", one.last, two.base);
+                let earlier = pair[0];
+                let later = pair[1];
+                // Concurrent sends may be written in any order, unless the process is ordered.
+                let must_follow = is_ordered || later.invoked >= earlier.completed;
+                let same_era = self.life(earlier.completed) == self.life(later.completed);
+                if must_follow && same_era && later.base <= earlier.last {
+                    let details = format!("{process:?} sent {}, then {}", earlier.last, later.base);
                     report(Kind::NonmonotonicSend, details);
                 }
             }
@@ -186,71 +200,73 @@ impl Facts {
     }
 }
 
-/// What readers with one view must find.
-struct Promised<'a> {
+/// The records that readers with one isolation level must find in a partition.
+struct Promised/*>ExpectedRecords*/<'a> {
     facts: &'a Facts,
     view: View,
-    fates: &'a Fates,
-    /// Each with the time since which it is owed.
-    places: Vec<(Place, Monotonic)>,
-    /// Of each record key, the last offset at which a record that counts was known.
-    last_of_key: BTreeMap<u64, i64>,
-    /// Values that count only for those who see everything: compaction may remove them.
-    aborted: BTreeSet<Value>,
+    fates/*>transactions*/: &'a Fates,
+    /// The expected records, each with the time from which it must be visible.
+    places/*>records*/: Vec<(Place, Monotonic)>,
+    /// The highest offset per record key, among the known records that were not aborted.
+    last_of_key/*>last_offset_by_key*/: BTreeMap<u64, i64>,
+    /// The values whose transaction is not known to have committed. Compaction may remove them.
+    aborted/*>maybe_aborted*/: BTreeSet<Value>,
 }
 
 impl<'a> Promised<'a> {
-    fn new(facts: &'a Facts, view: View, fates: &'a Fates) -> Self {
-        let places = facts.promised(view, fates);
-        let mut last_of_key = BTreeMap::new();
-        let mut aborted = BTreeSet::new();
+    fn new(facts: &'a Facts, view: View, transactions: &'a Fates) -> Self {
+        let records = facts.promised(view, transactions);
+        let mut last_offset_by_key = BTreeMap::new();
+        let mut maybe_aborted = BTreeSet::new();
         if facts.is_compacted {
-            for (place, _) in &places {
-                if !matches!(facts.fate(place.value, fates), Fate::Committed { .. }) {
-                    aborted.insert(place.value);
+            for (record, _) in &records {
+                if !matches!(facts.fate(record.value, transactions), Fate::Committed { .. }) {
+                    maybe_aborted.insert(record.value);
                 }
-                if facts.fate(place.value, fates) != Fate::Aborted {
-                    let last = last_of_key.entry(place.value.record_key()).or_insert(0);
-                    *last = place.offset.max(*last);
+                if facts.fate(record.value, transactions) != Fate::Aborted {
+                    let last = last_offset_by_key.entry(record.value.record_key()).or_insert(0);
+                    *last = record.offset.max(*last);
                 }
             }
         }
         Self {
             facts,
             view,
-            fates,
-            places,
-            last_of_key,
-            aborted,
+            fates: transactions,
+            places: records,
+            last_of_key: last_offset_by_key,
+            aborted: maybe_aborted,
         }
     }
 
-    /// Compaction may have removed it.
-    fn may_be_compacted(&self, place: &Place) -> bool {
+    /// Returns whether compaction may have removed the record, because it is superseded or possibly
+    /// aborted.
+    fn may_be_compacted(&self, record: &Place) -> bool {
         if !self.facts.is_compacted {
             return false;
         }
-        let last = self.last_of_key.get(&place.value.record_key());
-        let is_replaced = last.is_some_and(|last| *last > place.offset);
-        is_replaced || self.aborted.contains(&place.value)
+        let last = self.last_of_key.get(&record.value.record_key());
+        let is_replaced = last.is_some_and(|last| *last > record.offset);
+        is_replaced || self.aborted.contains(&record.value)
     }
 
-    fn check_losses(&self, whole: &Whole, report: &mut impl FnMut(Kind, String)) {
+    /// Reports the expected records that are missing from a full read.
+    fn check_losses(&self, full_read: &Whole, report: &mut impl FnMut(Kind, String)) {
         let facts = self.facts;
-        let highest = whole.highest();
-        let survivors = self.survivors(whole);
-        let mut lose = |value: Value, kind, details| {
+        let highest = full_read.highest();
+        let survivors = self.survivors(full_read);
+        let mut report_missing = |value: Value, kind, details| {
             let is_torn = self.view == View::Committed && self.fates.was_seen(facts.within(value));
             report(if is_torn { Kind::TornTransaction } else { kind }, details);
         };
-        for (place, since) in &self.places {
-            let Place { at, offset, value } = place;
-            let is_lost = |highest: &i64| offset > highest;
+        for (record, since) in &self.places {
+            let Place { at: time, offset, value } = record;
+            let is_in_lost_tail = |highest: &i64| offset > highest;
             if *offset < facts.start
-                || !whole.owes(*since)
-                || whole.has(*value)
-                || self.may_be_compacted(place)
-                || survivors.get(facts.life(*at)).is_some_and(is_lost)
+                || !full_read.owes(*since)
+                || full_read.has(*value)
+                || self.may_be_compacted(record)
+                || survivors.get(facts.life(*time)).is_some_and(is_in_lost_tail)
             {
                 continue;
             }
@@ -259,17 +275,18 @@ impl<'a> Promised<'a> {
             } else {
                 Kind::Unseen
             };
-            lose(
+            report_missing(
                 *value,
                 kind,
                 format!("{value:?} at {offset}, the last read is {highest}"),
             );
         }
-        let is_simple = facts.start == 0 && facts.losses.is_empty() && !facts.is_compacted;
-        for (at, value) in facts.written.iter().filter(|_| is_simple) {
-            let since = facts.owed_since(self.view, *value, *at, self.fates);
-            if since.is_some_and(|since| whole.owes(since)) && !whole.has(*value) {
-                lose(
+        // Records with an unknown offset can only be checked if nothing may have been deleted.
+        let retains_everything = facts.start == 0 && facts.losses.is_empty() && !facts.is_compacted;
+        for (time, value) in facts.written.iter().filter(|_| retains_everything) {
+            let since = facts.owed_since(self.view, *value, *time, self.fates);
+            if since.is_some_and(|since| full_read.owes(since)) && !full_read.has(*value) {
+                report_missing(
                     *value,
                     Kind::LostWrite,
                     format!("{value:?} was written somewhere"),
@@ -278,58 +295,64 @@ impl<'a> Promised<'a> {
         }
     }
 
-    fn places(&self) -> impl Iterator<Item = &Place> {
-        self.places.iter().map(|(place, _)| place)
+    /// Returns the expected records, without the times from which they must be visible.
+    fn places/*>records*/(&self) -> impl Iterator<Item = &Place> {
+        self.places.iter().map(|(record, _)| record)
     }
 
-    /// For each loss, the highest offset known before it that is still there: a loss takes the end, and
-    /// nothing before it. What a producer sent again is elsewhere.
-    fn survivors(&self, whole: &Whole) -> Vec<i64> {
+    /// Returns, for each permitted loss, the highest offset observed before it whose record
+    /// `full_read` still has, or -1.
+    ///
+    /// A loss removes only the tail of the log, so all lower offsets must have survived. A record
+    /// that a producer has resent to another offset does not count.
+    fn survivors/*>highest_surviving_offsets*/(&self, full_read: &Whole) -> Vec<i64> {
         let losses = self.facts.losses.iter();
         losses
             .map(|loss| {
-                let known = self.places().filter(|place| place.at <= *loss);
-                let still = known.filter(|place| whole.has_at(place));
-                still.map(|place| place.offset).max().unwrap_or(-1)
+                let observed = self.places().filter(|record| record.at <= *loss);
+                let surviving = observed.filter(|record| full_read.has_at(record));
+                surviving.map(|record| record.offset).max().unwrap_or(-1)
             })
             .collect()
     }
 
+    /// Reports consumers that went backwards or skipped a record.
     fn check_polls(&self, report: &mut impl FnMut(Kind, String)) {
         let facts = self.facts;
-        let last = facts.last(self.view);
-        for life in 0..=facts.losses.len() {
-            // Those of a life, and those of earlier ones that survived.
-            let counts = |place: &&Place| {
-                let known = facts.life(place.at);
-                known == life || known < life && last.is_some_and(|last| last.has_at(place))
+        let final_read = facts.last(self.view);
+        for era in 0..=facts.losses.len() {
+            // Expect the records of this era, and those of earlier eras that survived.
+            let is_expected = |record: &&Place| {
+                let observed_era = facts.life(record.at);
+                observed_era == era || observed_era < era && final_read.is_some_and(|final_read| final_read.has_at(record))
             };
-            let known = self.places().filter(counts);
-            let known = known.filter(|place| !self.may_be_compacted(place));
-            let known: BTreeSet<i64> = known.map(|place| place.offset).collect();
+            let expected = self.places().filter(is_expected);
+            let expected = expected.filter(|record| !self.may_be_compacted(record));
+            let expected: BTreeSet<i64> = expected.map(|record| record.offset).collect();
             let runs = facts.runs.iter();
-            for run in runs.filter(|run| run.life == life && run.view == self.view) {
-                self.check_run(run, &known, report);
+            for run in runs.filter(|run| run.life == era && run.view == self.view) {
+                self.check_run(run, &expected, report);
             }
         }
     }
 
-    fn check_run(&self, run: &Run, known: &BTreeSet<i64>, report: &mut impl FnMut(Kind, String)) {
-        let start = self.facts.start;
-        for (expected, came) in run.jumps.iter().copied() {
-            if came < expected {
+    /// Reports each jump in `run` that goes backwards, or skips one of the `record_offsets`.
+    fn check_run(&self, run: &Run, record_offsets: &BTreeSet<i64>, report: &mut impl FnMut(Kind, String)) {
+        let log_start = self.facts.start;
+        for (expected, actual) in run.jumps.iter().copied() {
+            if actual < expected {
                 report(
                     Kind::NonmonotonicPoll,
-                    format!("{came} where {expected} was next"),
+                    format!("{actual} where {expected} was next"),
                 );
                 continue;
             }
-            let skipped = known.range(expected.max(start)..came.max(start));
-            let skipped: Vec<i64> = skipped.copied().take(10).collect();
+            let skipped = record_offsets.range(expected.max(log_start)..actual.max(log_start));
+            let skipped: Vec<i64> = skipped.copied().take(REPORTED_SKIPS_MAX).collect();
             if !skipped.is_empty() {
                 report(
                     Kind::PollSkip,
-                    format!("{skipped:?} from {expected} to {came}"),
+                    format!("{skipped:?} from {expected} to {actual}"),
                 );
             }
         }

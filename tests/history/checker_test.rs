@@ -1,4 +1,5 @@
-//! Hand-written histories: each anomaly by itself, and what is none.
+//! Tests the checker on small scripted histories: each anomaly alone, and valid histories that
+//! resemble one.
 
 use corelog_base::Monotonic;
 
@@ -7,20 +8,22 @@ use crate::{Kind, check};
 
 const KEY: Key = Key(1);
 
-/// Operations one after the other.
+/// Builds a history of sequential operations on one partition.
 #[derive(Default)]
-struct Script {
+struct Script/*>HistoryBuilder*/ {
     history: History,
     now: u64,
 }
 
 impl Script {
+    /// Advances the clock, and returns the new time.
     fn tick(&mut self) -> Monotonic {
         self.now += 1;
         Monotonic(self.now)
     }
 
-    fn op(mut self, process: u32, action: Action, outcome: Outcome) -> Self {
+    /// Appends an operation that completes before the next one begins.
+    fn op/*>operation*/(mut self, process: u32, action: Action, outcome: Outcome) -> Self {
         let now = self.tick();
         let id = self.history.invoke(now, Process(process), action);
         let now = self.tick();
@@ -32,25 +35,27 @@ impl Script {
         self.send_within(process, None, values, outcome)
     }
 
-    fn send_within(
+    fn send_within/*>send_in_transaction*/(
         self,
         process: u32,
-        within: Option<u64>,
+        transaction: Option<u64>,
         values: &[u64],
         outcome: Outcome,
     ) -> Self {
         let send = Action::Send {
             key: KEY,
             values: values.iter().map(|v| Value(*v)).collect(),
-            within: within.map(Transaction),
+            within: transaction.map(Transaction),
         };
         self.op(process, send, outcome)
     }
 
+    /// Appends a send that is acknowledged at the offset `base`.
     fn sent(self, process: u32, values: &[u64], base: i64) -> Self {
         self.send(process, values, Outcome::Sent { base })
     }
 
+    /// Appends a poll that returns these pairs of offset and value.
     fn poll(self, process: u32, records: &[(i64, u64)]) -> Self {
         self.poll_as(View::All, process, records)
     }
@@ -59,7 +64,7 @@ impl Script {
         self.op(process, Action::Poll { key: KEY, view }, read(records))
     }
 
-    fn end(self, transaction: u64, committed: bool, outcome: Outcome) -> Self {
+    fn end/*>end_transaction*/(self, transaction: u64, committed: bool, outcome: Outcome) -> Self {
         let transaction = Transaction(transaction);
         let end = Action::End {
             transaction,
@@ -68,11 +73,12 @@ impl Script {
         self.op(0, end, outcome)
     }
 
-    fn lose(self) -> Self {
+    /// Appends an event after which the tail of the log may be lost.
+    fn lose/*>allow_loss*/(self) -> Self {
         self.op(0, Action::Loss { key: KEY }, Outcome::Done)
     }
 
-    fn last_as(self, view: View, records: &[(i64, u64)]) -> Self {
+    fn last_as/*>final_read_as*/(self, view: View, records: &[(i64, u64)]) -> Self {
         self.op(0, Action::FinalRead { key: KEY, view }, read(records))
     }
 
@@ -80,7 +86,7 @@ impl Script {
         self.op(process, Action::Seek { key: KEY, offset }, Outcome::Done)
     }
 
-    fn last(self, records: &[(i64, u64)]) -> Self {
+    fn last/*>final_read*/(self, records: &[(i64, u64)]) -> Self {
         self.last_as(View::All, records)
     }
 
@@ -88,15 +94,16 @@ impl Script {
         self.op(0, Action::Trim { key: KEY, before }, outcome)
     }
 
+    /// Asserts that the checker finds exactly these kinds of anomalies.
     #[track_caller]
-    fn finds(self, expected: &[Kind]) {
+    fn finds/*>assert_anomalies*/(self, expected: &[Kind]) {
         let mut kinds: Vec<Kind> = check(&self.history).iter().map(|a| a.kind).collect();
         kinds.dedup();
         assert_eq!(kinds, expected, "{}", self.history);
     }
 }
 
-fn read(records: &[(i64, u64)]) -> Outcome {
+fn read/*>read_outcome*/(records: &[(i64, u64)]) -> Outcome {
     let records = records.iter().map(|(o, v)| (*o, Value(*v))).collect();
     Outcome::Read { records }
 }
@@ -106,7 +113,7 @@ fn script() -> Script {
 }
 
 #[test]
-fn a_sound_history_is_sound() {
+fn a_sound_history_is_sound/*>a_valid_history_has_no_anomalies*/() {
     script()
         .sent(1, &[10, 11], 0)
         .send(2, &[12], Outcome::Unknown)
@@ -127,7 +134,7 @@ fn lost_write() {
     script()
         .last(&[(0, 10), (2, 12)])
         .finds(&[Kind::LostWrite, Kind::PollSkip]);
-    // Read once counts, acknowledged or not.
+    // A record that was read must persist, even if it was never acknowledged.
     script()
         .send(2, &[13], Outcome::Unknown)
         .sent(1, &[14], 4)
@@ -162,12 +169,12 @@ fn inconsistent_offsets() {
         .poll(2, &[(0, 10)])
         .last(&[(0, 11), (1, 10)])
         .finds(&[Kind::Duplicate, Kind::InconsistentOffsets]);
-    // Acknowledged here, found there.
+    // The value is read at another offset than the acknowledged one.
     script()
         .sent(1, &[10], 5)
         .last(&[(6, 10)])
         .finds(&[Kind::InconsistentOffsets]);
-    // Two acknowledged at one place.
+    // Two values are acknowledged at the same offset.
     script()
         .sent(1, &[10], 0)
         .sent(2, &[11], 0)
@@ -190,7 +197,7 @@ fn nonmonotonic_send() {
         .sent(1, &[11], 0)
         .last(&[(0, 11), (1, 10)])
         .finds(&[Kind::NonmonotonicSend]);
-    // Of two processes it is no matter.
+    // The sends of different processes may be written in any order.
     script()
         .sent(1, &[10], 1)
         .sent(2, &[11], 0)
@@ -216,7 +223,7 @@ fn poll_skip() {
         .poll(2, &[(2, 12)])
         .last(&[(0, 10), (1, 11), (2, 12)])
         .finds(&[Kind::PollSkip]);
-    // An offset that nobody ever saw is no record.
+    // Skipping an offset is valid if no record was ever observed there.
     script()
         .sent(1, &[10], 0)
         .sent(1, &[12], 2)
@@ -255,9 +262,8 @@ fn a_forgotten_final_read_is_an_anomaly() {
     script().sent(1, &[10], 0).finds(&[Kind::NoFinalRead]);
 }
 
-/// What is lost is the end, and nothing before it.
 #[test]
-fn a_loss_takes_the_end() {
+fn a_loss_takes_the_end/*>a_loss_removes_only_the_tail*/() {
     let script = || {
         script()
             .sent(1, &[10], 0)
@@ -273,7 +279,7 @@ fn a_loss_takes_the_end() {
         .sent(1, &[15], 3)
         .last(&[(1, 13), (2, 14), (3, 15)])
         .finds(&[]);
-    // What came before a survivor has survived.
+    // All records before a surviving record must have survived too.
     script()
         .sent(1, &[15], 3)
         .last(&[(1, 11), (2, 14), (3, 15)])
@@ -292,8 +298,7 @@ fn a_partition_is_compacted() {
     script(&[(0, 7), (2, 14)]).finds(&[Kind::LostWrite, Kind::PollSkip]);
 }
 
-/// Several batches of a process that numbers them are on their way at a time.
-/// A producer sends again what was lost, and a marker is in its old place.
+/// A producer resends a lost record, and a marker has taken its old offset.
 #[test]
 fn what_was_lost_may_come_back_elsewhere() {
     script()
@@ -305,6 +310,7 @@ fn what_was_lost_may_come_back_elsewhere() {
         .finds(&[]);
 }
 
+/// The process has several batches in flight at once.
 #[test]
 fn an_idempotent_process_writes_in_order() {
     let script = |script: Script, bases: [i64; 2]| {
@@ -323,21 +329,21 @@ fn an_idempotent_process_writes_in_order() {
             let now = script.tick();
             script.history.complete(now, id, Outcome::Sent { base });
         }
-        let mut all = [(bases[0], 10), (bases[1], 11)];
-        all.sort_unstable();
-        script.last(&all)
+        let mut records = [(bases[0], 10), (bases[1], 11)];
+        records.sort_unstable();
+        script.last(&records)
     };
     script(Script::default(), [0, 1]).finds(&[]);
     script(Script::default(), [1, 0]).finds(&[Kind::NonmonotonicSend]);
-    let doubt = Action::Doubt { key: KEY };
-    let doubted = Script::default().op(0, doubt, Outcome::Done);
-    script(doubted, [1, 0]).finds(&[]);
+    let state_loss = Action::Doubt { key: KEY };
+    let after_state_loss = Script::default().op(0, state_loss, Outcome::Done);
+    script(after_state_loss, [1, 0]).finds(&[]);
 }
 
 #[test]
-fn after_a_doubt_a_batch_may_have_been_written_before() {
-    let script = |doubts: bool, read| {
-        let script = if doubts {
+fn after_a_doubt_a_batch_may_have_been_written_before/*>a_batch_may_be_written_twice_without_producer_state*/() {
+    let script = |has_lost_state: bool, read| {
+        let script = if has_lost_state {
             Script::default().op(0, Action::Doubt { key: KEY }, Outcome::Done)
         } else {
             Script::default()
@@ -376,24 +382,25 @@ fn readers_of_committed_transactions() {
             .sent(2, &[11], 1)
             .end(1, committed, outcome)
     };
-    let (all, left): (&[_], &[_]) = (&[(0, 10), (1, 11)], &[(1, 11)]);
+        let both: &[_] = &[(0, 10), (1, 11)];
+        let plain_only: &[_] = &[(1, 11)];
     for (committed, outcome, last, expected) in [
-        (true, Outcome::Done, all, &[][..]),
-        (true, Outcome::Done, left, &[Kind::LostWrite]),
-        (true, Outcome::Unknown, all, &[]),
-        (true, Outcome::Unknown, left, &[]),
-        (true, Outcome::Failed, all, &[Kind::G1a]),
-        (false, Outcome::Unknown, all, &[Kind::G1a]),
-        (false, Outcome::Done, left, &[]),
+        (true, Outcome::Done, both, &[][..]),
+        (true, Outcome::Done, plain_only, &[Kind::LostWrite]),
+        (true, Outcome::Unknown, both, &[]),
+        (true, Outcome::Unknown, plain_only, &[]),
+        (true, Outcome::Failed, both, &[Kind::G1a]),
+        (false, Outcome::Unknown, both, &[Kind::G1a]),
+        (false, Outcome::Done, plain_only, &[]),
     ] {
         let script = script(committed, outcome);
-        let script = script.last(all).last_as(View::Committed, last);
+        let script = script.last(both).last_as(View::Committed, last);
         script.finds(expected);
     }
     script(true, Outcome::Done)
-        .last(all)
-        .poll_as(View::Committed, 3, all)
-        .last_as(View::Committed, all)
+        .last(both)
+        .poll_as(View::Committed, 3, both)
+        .last_as(View::Committed, both)
         .finds(&[]);
 }
 
@@ -423,14 +430,14 @@ fn torn_transaction() {
 }
 
 #[test]
-fn a_poll_starts_where_its_process_went() {
-    let all = [(0, 10), (1, 11), (2, 12)];
+fn a_poll_starts_where_its_process_went/*>a_poll_starts_at_the_offset_of_the_last_seek*/() {
+    let records = [(0, 10), (1, 11), (2, 12)];
     let script = |read| {
         script()
             .sent(1, &[10, 11, 12], 0)
             .seek(2, 1)
             .poll(2, &[read])
-            .last(&all)
+            .last(&records)
     };
     script((0, 10)).finds(&[Kind::NonmonotonicPoll]);
     script((1, 11)).finds(&[]);
@@ -438,17 +445,17 @@ fn a_poll_starts_where_its_process_went() {
 }
 
 #[test]
-fn a_whole_read_owes_what_was_known_before_it() {
+fn a_whole_read_owes_what_was_known_before_it/*>a_full_read_must_contain_what_was_observed_before_it*/() {
     let script = |records| {
-        let whole = Action::WholeRead {
+        let full_read = Action::WholeRead {
             key: KEY,
             view: View::All,
         };
-        let script = script().sent(1, &[10], 0).op(2, whole, read(records));
+        let script = script().sent(1, &[10], 0).op(2, full_read, read(records));
         script.sent(1, &[11], 1).last(&[(0, 10), (1, 11)])
     };
     script(&[(0, 10)]).finds(&[]);
-    // The final read has it again.
+    // This is an anomaly although the final read contains the record.
     script(&[]).finds(&[Kind::Unseen]);
 }
 

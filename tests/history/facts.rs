@@ -1,4 +1,7 @@
-//! What a history says of one partition.
+//! The sends and reads of one partition, indexed for the checker.
+//!
+//! Permitted losses ([`Action::Loss`]) divide the time into *eras*, numbered from 0. An offset is
+//! unique only within its era.
 
 use std::collections::BTreeMap;
 
@@ -7,84 +10,97 @@ use corelog_base::Monotonic;
 use super::fates::{Fate, Fates};
 use crate::history::{Action, Key, Operation, Outcome, Process, Transaction, Value, View};
 
-pub(super) struct Sent {
+/// The start time, failure state and transaction of the send of one value.
+pub(super) struct Sent/*>SentValue*/ {
+    /// When the first send of the value was invoked.
     pub invoked: Monotonic,
+    /// Whether the latest send of the value certainly had no effect.
     pub failed: bool,
-    pub within: Option<Transaction>,
+    pub within/*>transaction*/: Option<Transaction>,
 }
 
-/// A batch that was acknowledged.
-pub(super) struct Batch {
-    pub first: Value,
+/// A batch whose send was acknowledged with an offset.
+pub(super) struct Batch/*>AcknowledgedBatch*/ {
+    pub first/*>first_value*/: Value,
     pub invoked: Monotonic,
     pub completed: Monotonic,
-    pub base: i64,
-    pub last: i64,
+    pub base/*>base_offset*/: i64,
+    pub last/*>last_offset*/: i64,
 }
 
-/// Where a value was at some time.
+/// A value and its offset, as observed in an acknowledgement or a read.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
-    pub at: Monotonic,
+pub(super) struct Place/*>ObservedRecord*/ {
+    /// When the acknowledgement or the read completed.
+    pub at/*>time*/: Monotonic,
     pub offset: i64,
     pub value: Value,
 }
 
-/// What one process has read from one seek to the next. Only the places are kept where it did not simply go on.
-pub(super) struct Run {
+/// The consecutive reads of one process from one seek to the next. Only the jumps in their offsets
+/// are stored.
+pub(super) struct Run/*>PollRun*/ {
     pub view: View,
-    /// How many losses there had been.
-    pub life: usize,
-    /// The offset that comes next, if no record is passed over.
-    next: Option<i64>,
-    /// The offset that would have come next, and the one that came.
+    /// The number of permitted losses before this run.
+    pub life/*>era*/: usize,
+    /// The offset that follows the last record read, or the target of the seek. `None` if unknown.
+    next/*>next_offset*/: Option<i64>,
+    /// Each discontinuity, as the expected offset and the offset that was read instead.
     pub jumps: Vec<(i64, i64)>,
 }
 
-/// A read of all that there is.
-pub(super) struct Whole {
+/// The result of reading a partition from its start to its end.
+pub(super) struct Whole/*>FullRead*/ {
     pub view: View,
-    /// It must have what was known before this time. None if it must have everything.
+    /// When the read began. It must contain the records observed before that time. `None` for a
+    /// final read, which must contain all records.
     pub invoked: Option<Monotonic>,
-    /// Both are sorted.
+    /// The offsets and values that were read, sorted.
     records: Vec<(i64, Value)>,
+    /// The values that were read, sorted.
     values: Vec<Value>,
 }
 
-/// Where a process is in a partition.
+/// The read position of a process in a partition.
 #[derive(Clone, Copy)]
-enum Position {
-    /// It went to an offset, after so many losses.
-    Sought {
+enum Position/*>ConsumerPosition*/ {
+    /// The process has moved to `offset` in the given era, and has not polled since.
+    Sought/*>AfterSeek*/ {
         offset: i64,
-        life: usize,
+        life/*>era*/: usize,
     },
+    /// The process continues the run with this index in [`Facts::runs`].
     InRun(usize),
 }
 
+/// Everything that clients have sent to one partition and read from it.
 #[derive(Default)]
-pub(super) struct Facts {
+pub(super) struct Facts/*>PartitionFacts*/ {
     pub sent: BTreeMap<Value, Sent>,
+    /// The records that were acknowledged with an offset.
     pub acknowledged: Vec<Place>,
-    /// Acknowledged at an offset that nobody knows.
-    pub written: Vec<(Monotonic, Value)>,
+    /// The values that were acknowledged at an unknown offset, each with the time of the
+    /// acknowledgement.
+    pub written/*>acknowledged_without_offset*/: Vec<(Monotonic, Value)>,
     pub batches: BTreeMap<Process, Vec<Batch>>,
-    /// The first read of each record: by the view, the number of losses before the read's invocation, offset and value.
+    /// When each record was first read. The key is the isolation level, the era of the read's
+    /// invocation, the offset and the value.
     reads: BTreeMap<(View, usize, i64, Value), Monotonic>,
     pub runs: Vec<Run>,
     positions: BTreeMap<Process, Position>,
-    pub wholes: Vec<Whole>,
-    /// Nothing below is promised.
-    pub start: i64,
-    /// When its end may have gone.
+    pub wholes/*>full_reads*/: Vec<Whole>,
+    /// The offset below which records may have been deleted.
+    pub start/*>log_start*/: i64,
+    /// The times at which the tail of the log may have been lost. Each begins a new era.
     pub losses: Vec<Monotonic>,
-    /// It may not have known once what producers had written.
-    pub has_doubted: bool,
+    /// Whether the partition may have lost its producer state at some time. That excuses duplicated
+    /// and reordered batches.
+    pub has_doubted/*>may_lack_producer_state*/: bool,
     pub is_compacted: bool,
 }
 
-/// The partition that an operation is about.
-pub(super) fn key(action: &Action) -> Option<Key> {
+/// Returns the partition that an action concerns, or `None` for the end of a transaction.
+pub(super) fn key/*>partition_of*/(action: &Action) -> Option<Key> {
     match action {
         Action::Send { key, .. }
         | Action::Seek { key, .. }
@@ -99,6 +115,7 @@ pub(super) fn key(action: &Action) -> Option<Key> {
 }
 
 impl Run {
+    /// Continues the run with the records of one read, and notes each jump in their offsets.
     fn add(&mut self, records: &[(i64, Value)]) {
         for (offset, _) in records {
             let expected = self.next.replace(offset.saturating_add(1));
@@ -122,46 +139,51 @@ impl Whole {
         }
     }
 
-    pub(super) fn has(&self, value: Value) -> bool {
+    /// Returns whether `value` was read at any offset.
+    pub(super) fn has/*>contains_value*/(&self, value: Value) -> bool {
         self.values.binary_search(&value).is_ok()
     }
 
-    pub(super) fn has_at(&self, place: &Place) -> bool {
+    /// Returns whether the record's value was read at the record's offset.
+    pub(super) fn has_at/*>contains_record*/(&self, record: &Place) -> bool {
         self.records
-            .binary_search(&(place.offset, place.value))
+            .binary_search(&(record.offset, record.value))
             .is_ok()
     }
 
-    /// -1 if it has no record.
-    pub(super) fn highest(&self) -> i64 {
+    /// Returns the highest offset that was read, or -1 if there was no record.
+    pub(super) fn highest/*>highest_offset*/(&self) -> i64 {
         self.records.last().map_or(-1, |(offset, _)| *offset)
     }
 
-    pub(super) fn owes(&self, known: Monotonic) -> bool {
-        self.invoked.is_none_or(|invoked| known < invoked)
+    /// Returns whether this read must contain a record that has been visible since the given time.
+    pub(super) fn owes/*>must_include*/(&self, visible_since: Monotonic) -> bool {
+        self.invoked.is_none_or(|invoked| visible_since < invoked)
     }
 }
 
 impl Facts {
+    /// Records an operation on this partition.
     pub(super) fn add(&mut self, operation: &Operation) {
         let process = operation.process;
         match &operation.action {
-            Action::Send { values, within, .. } => self.add_send(operation, values, *within),
+            Action::Send { values, within: transaction, .. } => self.add_send(operation, values, *transaction),
             Action::Seek { offset, .. } => {
                 let offset = *offset;
-                let life = self.losses.len();
+                let era = self.losses.len();
                 self.positions
-                    .insert(process, Position::Sought { offset, life });
+                    .insert(process, Position::Sought { offset, life: era });
             }
+            // A trim with an unknown outcome may have deleted records too.
             Action::Trim { before, .. } => match operation.completed {
                 Some((_, Outcome::Failed)) => {}
                 _ => self.start = self.start.max(*before),
             },
             Action::Poll { view, .. } => {
-                if let Some((at, Outcome::Read { records })) = &operation.completed {
+                if let Some((time, Outcome::Read { records })) = &operation.completed {
                     let run = self.run(process, *view);
                     self.runs[run].add(records);
-                    self.add_reads(*at, *view, records);
+                    self.add_reads(*time, *view, records);
                 }
             }
             Action::FinalRead { view, .. } => self.add_whole(operation, *view, None),
@@ -173,138 +195,151 @@ impl Facts {
                 self.has_doubted = true;
             }
             Action::Doubt { .. } => self.has_doubted = true,
-            Action::End { .. } => unreachable!("it is about no partition"),
+            Action::End { .. } => unreachable!("the end of a transaction has no partition"),
         }
     }
 
-    /// The run that a process goes on with; a new one after a seek or a loss.
-    fn run(&mut self, process: Process, view: View) -> usize {
-        let now = self.losses.len();
-        let next = match self.positions.get(&process).copied() {
-            Some(Position::InRun(run)) if self.runs[run].life == now => return run,
-            Some(Position::Sought { offset, life }) if life == now => Some(offset),
+    /// Returns the index of the run that the next poll of `process` continues. Starts a new run
+    /// after a seek or a loss.
+    fn run/*>current_run*/(&mut self, process: Process, view: View) -> usize {
+        let current_era = self.losses.len();
+        let next_offset = match self.positions.get(&process).copied() {
+            Some(Position::InRun(run)) if self.runs[run].life == current_era => return run,
+            Some(Position::Sought { offset, life: era }) if era == current_era => Some(offset),
             _ => None,
         };
-        let run = self.start_run(view, next);
+        let run = self.start_run(view, next_offset);
         self.positions.insert(process, Position::InRun(run));
         run
     }
 
-    fn start_run(&mut self, view: View, next: Option<i64>) -> usize {
+    /// Starts a run of consecutive reads in the current era, and returns its index.
+    fn start_run(&mut self, view: View, next_offset: Option<i64>) -> usize {
         self.runs.push(Run {
             view,
             life: self.losses.len(),
-            next,
+            next: next_offset,
             jumps: Vec::new(),
         });
         self.runs.len() - 1
     }
 
-    fn add_whole(&mut self, read: &Operation, view: View, invoked: Option<Monotonic>) {
-        if let Some((at, Outcome::Read { records })) = &read.completed {
+    /// Records a read of the whole partition, if it succeeded. `invoked` is `None` for a final
+    /// read.
+    fn add_whole/*>add_full_read*/(&mut self, read: &Operation, view: View, invoked: Option<Monotonic>) {
+        if let Some((time, Outcome::Read { records })) = &read.completed {
             self.wholes.push(Whole::new(view, invoked, records));
             let run = self.start_run(view, None);
             self.runs[run].add(records);
-            self.add_reads(*at, view, records);
+            self.add_reads(*time, view, records);
         }
     }
 
-    fn add_reads(&mut self, at: Monotonic, view: View, records: &[(i64, Value)]) {
+    /// Notes that `records` were read at `time`. Keeps the earliest time per record.
+    fn add_reads(&mut self, time: Monotonic, view: View, records: &[(i64, Value)]) {
         for (offset, value) in records {
             let read = (view, self.losses.len(), *offset, *value);
-            let first = self.reads.entry(read).or_insert(at);
-            *first = at.min(*first);
+            let first = self.reads.entry(read).or_insert(time);
+            *first = time.min(*first);
         }
     }
 
+    /// Returns the first read of each record, per isolation level and era.
     pub(super) fn reads(&self) -> impl Iterator<Item = (View, Place)> {
         let reads = self.reads.iter();
-        reads.map(|(&(view, _, offset, value), &at)| (view, Place { at, offset, value }))
+        reads.map(|(&(view, _, offset, value), &time)| (view, Place { at: time, offset, value }))
     }
 
-    /// The last final read with this view.
-    pub(super) fn last(&self, view: View) -> Option<&Whole> {
-        let mut wholes = self.wholes.iter();
-        wholes.rfind(|whole| whole.view == view && whole.invoked.is_none())
+    /// Returns the last final read with this isolation level.
+    pub(super) fn last/*>final_read*/(&self, view: View) -> Option<&Whole> {
+        let mut full_reads = self.wholes.iter();
+        full_reads.rfind(|full_read| full_read.view == view && full_read.invoked.is_none())
     }
 
-    fn add_send(&mut self, operation: &Operation, values: &[Value], within: Option<Transaction>) {
+    /// Records the values of a send, and their offsets if the send was acknowledged.
+    fn add_send(&mut self, operation: &Operation, values: &[Value], transaction: Option<Transaction>) {
         let invoked = operation.invoked;
         let failed = matches!(operation.completed, Some((_, Outcome::Failed)));
         for value in values {
-            // A part was on its way before it was one.
+            // The values of a split batch are sent twice. Keep the time of the first send, which
+            // may have written them.
             let sent = self.sent.entry(*value).or_insert(Sent {
                 invoked,
                 failed,
-                within,
+                within: transaction,
             });
             sent.failed = failed;
         }
         match operation.completed {
-            Some((at, Outcome::Sent { base })) => {
-                let places = values.iter().zip(base..).map(|(value, offset)| Place {
-                    at,
+            Some((time, Outcome::Sent { base })) => {
+                let records = values.iter().zip(base..).map(|(value, offset)| Place {
+                    at: time,
                     offset,
                     value: *value,
                 });
-                self.acknowledged.extend(places);
+                self.acknowledged.extend(records);
                 let batches = self.batches.entry(operation.process).or_default();
                 batches.extend(values.first().map(|first| Batch {
                     first: *first,
                     invoked,
-                    completed: at,
+                    completed: time,
                     base,
                     last: base + values.len() as i64 - 1,
                 }));
             }
-            Some((at, Outcome::Written)) => {
-                self.written.extend(values.iter().map(|value| (at, *value)));
+            Some((time, Outcome::Written)) => {
+                self.written.extend(values.iter().map(|value| (time, *value)));
             }
             _ => {}
         }
     }
 
-    /// How many losses there had been by then.
-    pub(super) fn life(&self, at: Monotonic) -> usize {
-        self.losses.partition_point(|loss| *loss <= at)
+    /// Returns the era of `time`: the number of permitted losses up to then.
+    pub(super) fn life/*>era_at*/(&self, time: Monotonic) -> usize {
+        self.losses.partition_point(|loss| *loss <= time)
     }
 
-    pub(super) fn within(&self, value: Value) -> Option<Transaction> {
+    /// Returns the transaction in which `value` was sent, if any.
+    pub(super) fn within/*>transaction_of*/(&self, value: Value) -> Option<Transaction> {
         self.sent.get(&value)?.within
     }
 
-    pub(super) fn fate(&self, value: Value, fates: &Fates) -> Fate {
+    /// Returns the outcome of the transaction in which `value` was sent. A value that was never
+    /// sent counts as aborted.
+    pub(super) fn fate/*>outcome_of*/(&self, value: Value, transactions: &Fates) -> Fate {
         let sent = self.sent.get(&value);
-        sent.map_or(Fate::Aborted, |sent| fates.of(sent.within))
+        sent.map_or(Fate::Aborted, |sent| transactions.of(sent.within))
     }
 
-    /// Since when a reader with this view must find a value that was acknowledged `at` some time. None if it need not.
-    pub(super) fn owed_since(
+    /// Returns from when a reader with this isolation level must find a value that was acknowledged
+    /// at `time`. Returns `None` if the reader need not find it.
+    pub(super) fn owed_since/*>visible_since*/(
         &self,
         view: View,
         value: Value,
-        at: Monotonic,
-        fates: &Fates,
+        time: Monotonic,
+        transactions: &Fates,
     ) -> Option<Monotonic> {
-        match (view, self.fate(value, fates)) {
-            (View::All, _) => Some(at),
-            (View::Committed, Fate::Committed { known, .. }) => Some(at.max(known)),
+        match (view, self.fate(value, transactions)) {
+            (View::All, _) => Some(time),
+            (View::Committed, Fate::Committed { known, .. }) => Some(time.max(known)),
             (View::Committed, _) => None,
         }
     }
 
-    /// What a reader with this view must find, each with the time since which it must. A record that was read is as good
-    /// as acknowledged, because nobody may see what can vanish.
-    pub(super) fn promised(&self, view: View, fates: &Fates) -> Vec<(Place, Monotonic)> {
-        let owed =
-            |place: &Place| Some((*place, self.owed_since(view, place.value, place.at, fates)?));
+    /// Returns the records that a reader with this isolation level must find, each with the time
+    /// from which it must. A record that was read counts as acknowledged, because a broker must not
+    /// expose a record that can still be lost.
+    pub(super) fn promised/*>expected_records*/(&self, view: View, transactions: &Fates) -> Vec<(Place, Monotonic)> {
+        let expected =
+            |record: &Place| Some((*record, self.owed_since(view, record.value, record.at, transactions)?));
         let reads = self
             .reads()
-            .filter(|(seen, _)| view == View::All || *seen == view);
-        let reads = reads.map(|(_, place)| (place, place.at));
+            .filter(|(read_view, _)| view == View::All || *read_view == view);
+        let reads = reads.map(|(_, record)| (record, record.at));
         self.acknowledged
             .iter()
-            .filter_map(owed)
+            .filter_map(expected)
             .chain(reads)
             .collect()
     }

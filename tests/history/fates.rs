@@ -1,4 +1,4 @@
-//! What became of each transaction.
+//! Tracks whether each transaction of a history was committed or aborted.
 
 use std::collections::BTreeMap;
 
@@ -6,63 +6,72 @@ use corelog_base::Monotonic;
 
 use crate::history::{Operation, Outcome, Transaction};
 
+/// How a transaction ended, as far as clients have observed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fate {
-    /// Its records may be seen from `invoked` on, and must be from `known` on.
+pub(crate) enum Fate/*>TransactionOutcome*/ {
+    /// The transaction was committed. Its records may be visible from `invoked` on, and must be
+    /// visible from `confirmed` on.
     Committed {
         invoked: Monotonic,
-        known: Monotonic,
+        known/*>confirmed*/: Monotonic,
     },
+    /// The transaction was aborted, its commit failed, or it never ended.
     Aborted,
-    /// Nobody heard which. If it was committed, this time counts.
-    Either(Monotonic),
+    /// A commit was invoked at this time, and its result is unknown.
+    Either/*>Unknown*/(Monotonic),
 }
 
+/// The outcomes of all transactions of a history.
 #[derive(Clone, Default)]
-pub(crate) struct Fates {
-    told: BTreeMap<Transaction, Fate>,
-    /// When a reader of committed records first saw something of it.
-    seen: BTreeMap<Transaction, Monotonic>,
+pub(crate) struct Fates/*>TransactionOutcomes*/ {
+    /// The outcome of each transaction according to its producer.
+    told/*>reported*/: BTreeMap<Transaction, Fate>,
+    /// When a `read_committed` consumer first read a record of each transaction.
+    seen/*>first_read*/: BTreeMap<Transaction, Monotonic>,
 }
 
 impl Fates {
+    /// Records the operation that commits or aborts `transaction`.
     pub(crate) fn add_end(&mut self, end: &Operation, transaction: Transaction, committed: bool) {
         let invoked = end.invoked;
-        let fate = match (committed, &end.completed) {
+        let outcome = match (committed, &end.completed) {
             (false, _) | (true, Some((_, Outcome::Failed))) => Fate::Aborted,
-            (true, Some((known, Outcome::Done))) => Fate::Committed {
+            (true, Some((confirmed, Outcome::Done))) => Fate::Committed {
                 invoked,
-                known: *known,
+                known: *confirmed,
             },
             (true, _) => Fate::Either(invoked),
         };
-        self.told.insert(transaction, fate);
+        self.told.insert(transaction, outcome);
     }
 
-    pub(crate) fn add_read(&mut self, transaction: Transaction, at: Monotonic) {
-        let seen = self.seen.entry(transaction).or_insert(at);
-        *seen = at.min(*seen);
+    /// Notes that a `read_committed` consumer has read a record of `transaction`.
+    pub(crate) fn add_read(&mut self, transaction: Transaction, time: Monotonic) {
+        let first_read = self.seen.entry(transaction).or_insert(time);
+        *first_read = time.min(*first_read);
     }
 
-    /// A record outside of transactions counts at once. A commit is also known from the first read of one of its records.
-    pub(crate) fn of(&self, within: Option<Transaction>) -> Fate {
-        let Some(transaction) = within else {
+    /// Returns the outcome of a transaction. The first read of one of its records also confirms a
+    /// commit. `None` stands for a non-transactional write, which counts as committed from time 0.
+    pub(crate) fn of/*>outcome*/(&self, transaction: Option<Transaction>) -> Fate {
+        let Some(transaction) = transaction else {
             let invoked = Monotonic(0);
-            let known = Monotonic(0);
-            return Fate::Committed { invoked, known };
+            let confirmed = Monotonic(0);
+            return Fate::Committed { invoked, known: confirmed };
         };
-        let told = *self.told.get(&transaction).unwrap_or(&Fate::Aborted);
-        match (told, self.seen.get(&transaction).copied()) {
-            (Fate::Either(invoked), Some(known)) => Fate::Committed { invoked, known },
-            (Fate::Committed { invoked, known }, Some(seen)) => Fate::Committed {
+        let reported = *self.told.get(&transaction).unwrap_or(&Fate::Aborted);
+        match (reported, self.seen.get(&transaction).copied()) {
+            (Fate::Either(invoked), Some(confirmed)) => Fate::Committed { invoked, known: confirmed },
+            (Fate::Committed { invoked, known: confirmed }, Some(first_read)) => Fate::Committed {
                 invoked,
-                known: known.min(seen),
+                known: confirmed.min(first_read),
             },
-            _ => told,
+            _ => reported,
         }
     }
 
-    pub(crate) fn was_seen(&self, within: Option<Transaction>) -> bool {
-        within.is_some_and(|transaction| self.seen.contains_key(&transaction))
+    /// Returns whether a `read_committed` consumer has read any record of the transaction.
+    pub(crate) fn was_seen/*>was_read*/(&self, transaction: Option<Transaction>) -> bool {
+        transaction.is_some_and(|transaction| self.seen.contains_key(&transaction))
     }
 }

@@ -1,28 +1,29 @@
-//! What clients did and saw, as a list of invocations and outcomes.
+//! The record of a test run: each operation that a client invoked, with its outcome.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use corelog_base::Monotonic;
 
-/// A client. Unless [`History::orders`] says otherwise, it does one thing at a time.
+/// The id of a client in a history. A client runs one operation at a time, unless it is declared
+/// with [`History::order`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Process(pub u32);
 
-/// A partition, as the workload numbers it.
+/// The id of a partition in a history, assigned by the workload. Jepsen calls a partition a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Key(pub u32);
 
-/// What a record says; unique in a history.
+/// The number that identifies the content of a record. It is unique within a history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Value(pub u64);
 
-/// So many keys are used again and again in a partition that is compacted.
-const RECORD_KEYS: u64 = 7;
+/// The number of record keys that are reused in a compacted partition.
+const RECORD_KEYS/*>SHARED_KEY_COUNT*/: u64 = 7;
 
 impl Value {
-    /// The key of its record: of those with the same one, compaction keeps the last. Every third record has
-    /// a key of its own.
+    /// Returns the key of this value's record, by which compaction deduplicates. Every third value
+    /// has a unique key, and the others share a few keys.
     pub fn record_key(self) -> u64 {
         if self.shares_its_key() {
             self.0 % RECORD_KEYS
@@ -31,110 +32,124 @@ impl Value {
         }
     }
 
+    /// Returns whether other values have the same record key, so that compaction may remove this
+    /// one.
     pub fn shares_its_key(self) -> bool {
         !self.0.is_multiple_of(3)
     }
 }
 
-/// A transaction, as the workload numbers them.
+/// The id of a transaction in a history, assigned by the workload.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Transaction(pub u64);
 
-/// What a reader wants to see of transactions.
+/// The isolation level of a read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum View {
+pub enum View/*>ReadIsolation*/ {
+    /// `read_uncommitted`: returns all records.
     All,
-    /// Nothing of those that are open or were aborted.
+    /// `read_committed`: omits the records of open and aborted transactions.
     Committed,
 }
 
+/// The kind and arguments of an [`Operation`]: a client's request, or an event that weakens a
+/// partition's guarantees.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// Values in the order of their records, in one batch.
+    /// Produces one batch, with one record per value in this order.
     Send {
         key: Key,
         values: Vec<Value>,
-        within: Option<Transaction>,
+        within/*>transaction*/: Option<Transaction>,
     },
-    /// A transaction without an end is never committed.
-    End {
+    /// Commits or aborts a transaction. A transaction without this action is never committed.
+    End/*>EndTransaction*/ {
         transaction: Transaction,
         committed: bool,
     },
-    /// The process goes on with what it reads from this offset on.
+    /// Moves the read position of the process to `offset`.
     Seek { key: Key, offset: i64 },
-    /// Reads on from where the process is.
+    /// Reads records from the current position of the process.
     Poll { key: Key, view: View },
-    /// Reads all there is, after healing. Part of no process's order.
+    /// Reads the whole partition after all faults are healed. It is independent of the read
+    /// position of any process.
     FinalRead { key: Key, view: View },
-    /// Reads all there is while others go on. It must find what was acknowledged or read before its invocation.
-    WholeRead { key: Key, view: View },
-    /// Everything below the offset may be deleted.
+    /// Reads the whole partition while other clients continue. It must find all records that were
+    /// acknowledged or read before its invocation.
+    WholeRead/*>FullRead*/ { key: Key, view: View },
+    /// Allows the deletion of all records below the offset `before`.
     Trim { key: Key, before: i64 },
-    /// The end of the partition may be gone: it had promised less than to keep it.
+    /// Marks that the tail of the partition may be lost, because a fault exceeded what its
+    /// durability setting guarantees.
     Loss { key: Key },
-    /// Nothing is gone, but the partition does not know that: it may take what a producer sends behind
-    /// something that was refused.
-    Doubt { key: Key },
+    /// Marks that the partition can't determine whether it has lost records, although it has lost
+    /// none. It may then accept a producer's batch that follows a rejected one.
+    Doubt/*>ProducerStateUnknown*/ { key: Key },
 }
 
+/// The result of an [`Operation`], as its client observed it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The first value's offset; the others follow.
+    /// The batch was acknowledged. Its values have consecutive offsets, starting at `base`.
     Sent { base: i64 },
-    /// It is there, and nobody knows where.
+    /// The batch was acknowledged, but its offset is unknown.
     Written,
-    /// Refused as a whole. Its parts follow as operations of their own.
+    /// The batch was rejected as a whole. Its parts are resent as separate operations.
     Split,
-    /// Offsets and values in the order in which they were read.
+    /// The read returned these offsets and values, in this order.
     Read { records: Vec<(i64, Value)> },
-    /// It happened: what has no other result.
+    /// The operation succeeded, and has no further result.
     Done,
-    /// It did not and will not happen.
+    /// The operation had no effect, and never will.
     Failed,
-    /// It may have happened, or may still happen.
+    /// The operation may have taken effect, or may still do so.
     Unknown,
 }
 
-/// One operation. Without an outcome it was underway when the history ended: unknown.
+/// One action of a process, with its start time and its outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
     pub process: Process,
+    /// When the operation began.
     pub invoked: Monotonic,
     pub action: Action,
+    /// When and how the operation ended. `None` while it is in flight, which counts as an unknown
+    /// outcome.
     pub completed: Option<(Monotonic, Outcome)>,
 }
 
-/// Names an operation in its history.
+/// The index of an operation in its [`History`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OperationId(usize);
 
-/// In the order of invocation.
+/// The operations of all clients in a test run, in the order of their invocation.
 #[derive(Clone, Default, Debug)]
 pub struct History {
     operations: Vec<Operation>,
-    /// Processes that number what they send.
-    ordered: BTreeSet<Process>,
-    compacted: BTreeSet<Key>,
+    /// The processes that send with sequence numbers, as idempotent producers do.
+    ordered/*>ordered_processes*/: BTreeSet<Process>,
+    compacted/*>compacted_partitions*/: BTreeSet<Key>,
 }
 
 impl History {
-    /// What this process sends to a partition is written in the order of its values, however many
-    /// batches are under way.
-    pub fn order(&mut self, process: Process) {
+    /// Declares that the sends of `process` to a partition are written in the order of their
+    /// values, even with several batches in flight.
+    pub fn order/*>mark_ordered*/(&mut self, process: Process) {
         self.ordered.insert(process);
     }
 
-    pub fn orders(&self, process: Process) -> bool {
+    /// Returns whether `process` was declared with [`History::order`] to write its values in order.
+    pub fn orders/*>is_ordered*/(&self, process: Process) -> bool {
         self.ordered.contains(&process)
     }
 
-    /// Records of this partition go once others have their keys.
-    pub fn compact(&mut self, key: Key) {
+    /// Declares that a partition is compacted: a record may disappear once a later record has the
+    /// same key.
+    pub fn compact/*>mark_compacted*/(&mut self, key: Key) {
         self.compacted.insert(key);
     }
 
-    pub fn compacts(&self, key: Key) -> bool {
+    pub fn compacts/*>is_compacted*/(&self, key: Key) -> bool {
         self.compacted.contains(&key)
     }
 
@@ -142,6 +157,7 @@ impl History {
         &self.operations
     }
 
+    /// Records the start of an operation. Pass the returned id to [`History::complete`].
     pub fn invoke(&mut self, now: Monotonic, process: Process, action: Action) -> OperationId {
         self.operations.push(Operation {
             process,
@@ -152,19 +168,22 @@ impl History {
         OperationId(self.operations.len() - 1)
     }
 
+    /// Records the outcome of an operation.
+    ///
     /// # Panics
-    /// If the operation has an outcome already.
+    /// If the operation already has an outcome.
     pub fn complete(&mut self, now: Monotonic, id: OperationId, outcome: Outcome) {
         let operation = &mut self.operations[id.0];
         assert!(operation.completed.is_none(), "completed twice");
         operation.completed = Some((now, outcome));
     }
 
-    /// The highest base offset of an acknowledged send; -1 without one.
-    pub fn highest_acknowledged(&self, of: Key) -> i64 {
+    /// Returns the highest base offset of an acknowledged send to `partition`, or -1 if there is
+    /// none.
+    pub fn highest_acknowledged(&self, partition: Key) -> i64 {
         let bases = self.operations.iter().filter_map(|operation| {
             match (&operation.action, &operation.completed) {
-                (Action::Send { key, .. }, Some((_, Outcome::Sent { base }))) if *key == of => {
+                (Action::Send { key, .. }, Some((_, Outcome::Sent { base }))) if *key == partition => {
                     Some(*base)
                 }
                 _ => None,
@@ -173,14 +192,14 @@ impl History {
         bases.max().unwrap_or(-1)
     }
 
-    /// Whether a partition may not have known once what producers had written.
-    pub fn has_doubted(&self, of: Key) -> bool {
-        let doubts = [Action::Loss { key: of }, Action::Doubt { key: of }];
+    /// Returns whether `partition` may have lost its producer state at some time.
+    pub fn has_doubted/*>may_lack_producer_state*/(&self, partition: Key) -> bool {
+        let state_losses = [Action::Loss { key: partition }, Action::Doubt { key: partition }];
         let mut operations = self.operations.iter();
-        operations.any(|operation| doubts.contains(&operation.action))
+        operations.any(|operation| state_losses.contains(&operation.action))
     }
 
-    /// How many sends were acknowledged, and how many records were read before the end.
+    /// Counts the sends by outcome, and the records that polls have returned.
     pub fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for operation in &self.operations {
@@ -203,19 +222,24 @@ impl History {
     }
 }
 
-/// How much a workload got done.
+/// The numbers of sends and polled records in a history, which show how much progress a workload
+/// made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Counts {
+pub struct Counts/*>HistoryCounts*/ {
+    /// Batches that were acknowledged.
     pub acknowledged: usize,
+    /// Batches that certainly were not written.
     pub failed: usize,
-    /// Batches that were refused and came again in parts.
+    /// Batches that were rejected and then resent in parts.
     pub split: usize,
+    /// Batches with an unknown outcome.
     pub unknown: usize,
+    /// Records returned by polls. Full and final reads do not count.
     pub read: usize,
 }
 
 impl fmt::Display for History {
-    /// One JSON object a line for each invocation with its outcome.
+    /// Writes one line of JSON per operation.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for operation in &self.operations {
             writeln!(f, "{operation}")?;
@@ -224,12 +248,14 @@ impl fmt::Display for History {
     }
 }
 
-fn list<T>(items: &[T], show: impl Fn(&T) -> String) -> String {
-    let items: Vec<String> = items.iter().map(show).collect();
+/// Formats `items` as a JSON array.
+fn list/*>json_array*/<T>(items: &[T], to_json: impl Fn(&T) -> String) -> String {
+    let items: Vec<String> = items.iter().map(to_json).collect();
     format!("[{}]", items.join(","))
 }
 
-fn read(f: &mut fmt::Formatter<'_>, name: &str, key: Key, view: View) -> fmt::Result {
+/// Writes the JSON fields that describe a read action.
+fn read/*>write_read_fields*/(f: &mut fmt::Formatter<'_>, name: &str, key: Key, view: View) -> fmt::Result {
     write!(f, r#""f":"{name}","key":{}"#, key.0)?;
     match view {
         View::All => Ok(()),

@@ -1,14 +1,14 @@
-//! Histories of what clients did and saw, and the one checker of them. The simulator and the tests with real processes
-//! both use it. Anomalies have the names of Jepsen's Kafka workload.
+//! Histories of client operations, and their consistency checker. Both the simulator and the tests
+//! with real processes use it. Anomalies are named as in Jepsen's Kafka workload.
 //!
-//! It does no I/O, and shares no code with what it judges.
+//! This crate does no I/O, and shares no logic with the broker that it checks.
 
 mod anomaly;
 mod check;
 #[cfg(test)]
 mod checker_test;
 mod facts;
-mod fates;
+mod fates/*>transactions*/;
 mod history;
 
 pub use anomaly::{Anomaly, Kind};

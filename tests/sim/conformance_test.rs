@@ -1,4 +1,4 @@
-//! The simulator's runtime under the suite that every runtime passes.
+//! Runs the conformance suite of all runtimes against the simulator.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -12,9 +12,11 @@ use corelog_rt::Runtime;
 use crate::conformance::{self, Harness, conformance_tests};
 use crate::{Host, Options, Sim, Simulated as _};
 
+/// The conformance harness for the simulator. The field is the seed.
 struct Simulated(u64);
 
-struct Exhausted(Host);
+/// Makes the host's file descriptors available again when dropped.
+struct Exhausted/*>ExhaustionGuard*/(Host);
 
 impl Drop for Exhausted {
     fn drop(&mut self) {
@@ -30,19 +32,19 @@ impl Harness for Simulated {
     {
         let sim = Sim::new(self.0, Options::default());
         let host = sim.add_host();
-        let ended = Rc::new(Cell::new(0));
+        let finished_cores = Rc::new(Cell::new(0));
         for core in (0..cores).map(CoreId) {
             let rt = host.runtime(core);
-            let rt2 = rt.clone();
-            let ended = ended.clone();
+            let task_rt = rt.clone();
+            let finished_cores = finished_cores.clone();
             let main = main(rt.clone());
             rt.spawn(async move {
                 main.await;
-                ended.set(ended.get() + 1);
-                rt2.host().stop_core(rt2.core());
+                finished_cores.set(finished_cores.get() + 1);
+                task_rt.host().stop_core(task_rt.core());
             });
         }
-        while ended.get() < cores {
+        while finished_cores.get() < cores {
             assert!(sim.step(), "deadlock");
         }
         sim.shut_down();

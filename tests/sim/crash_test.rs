@@ -1,4 +1,4 @@
-//! Seeds replay, and crashes leave what the fault model says.
+//! Tests that seeds replay, and that crashes follow the fault model.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,14 +9,16 @@ use corelog_rt::{AlignedBuf, OpenMode, Runtime, Stream};
 
 use crate::{Options, Sim};
 
+/// Returns a 4 KiB buffer filled with `byte`.
 fn page(byte: u8) -> AlignedBuf {
     let mut buf = AlignedBuf::with_capacity(4096);
     buf.extend_from_slice(&[byte; 4096]);
     buf
 }
 
-async fn talk(rt: Runtime, other: std::net::SocketAddr) {
-    let stream = rt.connect(other).await.unwrap();
+/// Exchanges messages with an echo server, and commits a page after each round trip.
+async fn talk/*>run_client*/(rt: Runtime, server: std::net::SocketAddr) {
+    let stream = rt.connect(server).await.unwrap();
     let file = rt
         .open(Path::new("/log"), OpenMode::CreateNew)
         .await
@@ -36,11 +38,12 @@ async fn talk(rt: Runtime, other: std::net::SocketAddr) {
     }
 }
 
-fn two_hosts(seed: u64) -> u64 {
+/// Runs a client and an echo server, and returns the trace hash.
+fn two_hosts/*>run_two_hosts*/(seed: u64) -> u64 {
     let sim = Sim::new(seed, Options::default());
-    let a = sim.add_host();
-    let b = sim.add_host();
-    b.start(2, |rt| async move {
+    let client = sim.add_host();
+    let server = sim.add_host();
+    server.start(2, |rt| async move {
         let listener = rt.listen("10.0.0.2:9092".parse().unwrap()).await.unwrap();
         while let Ok(stream) = listener.accept().await {
             rt.spawn(async move {
@@ -54,9 +57,9 @@ fn two_hosts(seed: u64) -> u64 {
         }
     });
     sim.run_for(Duration::from_millis(1));
-    let rt = a.runtime(CoreId(0));
-    sim.block_on(&a, talk(rt, "10.0.0.2:9092".parse().unwrap()));
-    a.power_loss();
+    let rt = client.runtime(CoreId(0));
+    sim.block_on(&client, talk(rt, "10.0.0.2:9092".parse().unwrap()));
+    client.power_loss();
     sim.run_for(Duration::from_secs(1));
     sim.shut_down();
     sim.trace_hash()
@@ -65,16 +68,18 @@ fn two_hosts(seed: u64) -> u64 {
 #[test]
 fn a_seed_replays() {
     let hashes: Vec<u64> = (0..20).map(two_hosts).collect();
-    let again: Vec<u64> = (0..20).map(two_hosts).collect();
-    assert_eq!(hashes, again);
-    let mut different = hashes;
-    different.sort_unstable();
-    different.dedup();
-    assert_eq!(different.len(), 20, "seeds differ");
+    let replayed: Vec<u64> = (0..20).map(two_hosts).collect();
+    assert_eq!(hashes, replayed);
+    let mut distinct = hashes;
+    distinct.sort_unstable();
+    distinct.dedup();
+    assert_eq!(distinct.len(), 20, "seeds differ");
 }
 
-/// Writes one page and commits another, is interrupted at a random time, and says what is there.
-fn interrupted(seed: u64, power: bool) -> (Option<u8>, Option<u8>) {
+/// Repeatedly writes one page and commits another, crashes at a random time, and checks the file.
+/// Returns the last round whose commit completed, and the round that is stored in the committed
+/// page.
+fn interrupted/*>crash_while_writing*/(seed: u64, loses_power: bool) -> (Option<u8>, Option<u8>) {
     let sim = Sim::new(seed, Options::default());
     let driver = sim.add_host();
     let host = sim.add_host();
@@ -89,42 +94,42 @@ fn interrupted(seed: u64, power: bool) -> (Option<u8>, Option<u8>) {
         })
     };
     let committed = corelog_rt::Shared::new(None);
-    let seen = committed.clone();
+    let progress = committed.clone();
     rt.spawn(async move {
         for round in 1..200u8 {
             file.write(page(round), 4096).await.0.unwrap();
             file.commit(page(round), 0).await.0.unwrap();
-            seen.with(|seen| *seen = Some(round));
+            progress.with(|progress| *progress = Some(round));
         }
     });
     let mut random = sim.fork_random();
     sim.run_for(Duration::from_micros(random.below(30_000)));
-    if power {
+    if loses_power {
         host.power_loss()
     } else {
         host.kill()
     }
     let rt = host.runtime(CoreId(0));
-    let found = sim.block_on(&driver, async move { rt.read_small(path).await.unwrap() });
+    let content = sim.block_on(&driver, async move { rt.read_small(path).await.unwrap() });
     let committed = committed.with(|c| *c);
-    let last = found.get(4095).copied().filter(|b| *b > 0);
+    let stored = content.get(4095).copied().filter(|b| *b > 0);
     sim.shut_down();
-    // What was committed is there, or the next one.
+    // The file holds the last committed round, or the round that was in flight.
     if let Some(round) = committed {
-        assert!(found[..4096].iter().all(|b| *b == round || *b == round + 1));
-        if !power {
-            let second = &found[4096..];
+        assert!(content[..4096].iter().all(|b| *b == round || *b == round + 1));
+        if !loses_power {
+            let second = &content[4096..];
             assert!(second.iter().all(|b| *b >= round && *b <= round + 1));
         }
     }
-    (committed, last)
+    (committed, stored)
 }
 
 #[test]
 fn commits_survive_everything_and_writes_survive_a_kill() {
-    let power: Vec<_> = (0..200).map(|seed| interrupted(seed, true)).collect();
-    assert!(power.iter().any(|(committed, _)| committed.is_none()));
-    assert!(power.iter().any(|(committed, found)| found > committed));
+    let outcomes: Vec<_> = (0..200).map(|seed| interrupted(seed, true)).collect();
+    assert!(outcomes.iter().any(|(committed, _)| committed.is_none()));
+    assert!(outcomes.iter().any(|(committed, stored)| stored > committed));
     for seed in 0..200 {
         interrupted(seed, false);
     }
@@ -135,18 +140,18 @@ fn a_dead_process_does_nothing_more() {
     let sim = Sim::new(1, Options::default());
     let driver = sim.add_host();
     let host = sim.add_host();
-    let old = host.runtime(CoreId(0));
+    let dead_rt = host.runtime(CoreId(0));
     host.kill();
-    let told = corelog_rt::Shared::new(false);
-    let tell = told.clone();
-    old.spawn(async move { tell.with(|t| *t = true) });
+    let has_run = corelog_rt::Shared::new(false);
+    let flag = has_run.clone();
+    dead_rt.spawn(async move { flag.with(|t| *t = true) });
     let rt = driver.runtime(CoreId(0));
     sim.block_on(&driver, async move {
         let limit = Duration::from_secs(5);
-        let space = corelog_rt::timeout(&rt, limit, old.space(Path::new("/"))).await;
+        let space = corelog_rt::timeout(&rt, limit, dead_rt.space(Path::new("/"))).await;
         assert!(space.is_err());
     });
-    assert!(!told.with(|t| *t));
+    assert!(!has_run.with(|t| *t));
 }
 
 #[test]

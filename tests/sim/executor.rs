@@ -1,4 +1,4 @@
-//! The world as its driver sees it: hosts, links, and a loop that runs until something is true.
+//! The handle through which a test builds a simulation and runs its event loop.
 
 use std::any::Any;
 use std::future::Future;
@@ -15,11 +15,13 @@ use crate::runtime::SimRuntime;
 use crate::watch::Whereabouts;
 use crate::world::{Event, Next, Options, World};
 
-/// One simulation. Clones share it.
+/// A handle to one deterministic simulation of hosts, disks and a network. Clones share the
+/// simulation.
 #[derive(Clone)]
 pub struct Sim(pub(crate) Shared<World>);
 
 impl Sim {
+    /// Creates a simulation without hosts. Later panics on this thread print `seed`.
     pub fn new(seed: u64, options: Options) -> Self {
         crate::seed_report::remember(seed);
         Self(Shared::new(World::new(seed, options)))
@@ -31,27 +33,28 @@ impl Sim {
         Host::new(self.clone(), index)
     }
 
-    /// Looks at the links between hosts, to change them.
+    /// Calls `change` with the network links between the hosts, to inspect them or inject faults.
     pub fn links<O>(&self, change: impl FnOnce(&mut Links) -> O) -> O {
         self.0.with(|world| change(&mut world.links))
     }
 
+    /// Returns the simulated time.
     pub fn now(&self) -> Monotonic {
         self.0.with(|world| world.now)
     }
 
-    /// Tells when and on which host the present task runs.
-    pub fn whereabouts(&self) -> Whereabouts {
+    /// Returns a handle that reports when and on which host the current task runs.
+    pub fn whereabouts/*>poll_tracker*/(&self) -> Whereabouts {
         self.0.with(|world| world.whereabouts.clone())
     }
 
-    /// A generator of its own, seeded from this simulation's.
+    /// Returns an independent random generator, seeded from that of the simulation.
     pub fn fork_random(&self) -> Random {
         self.0.with(|world| Random::new(world.random.next_u64()))
     }
 
-    /// Two runs with the same hash took the same steps in the same order at the same times, and
-    /// wrote the same bytes.
+    /// Returns a hash of everything that has happened so far. Two runs with the same hash took the
+    /// same steps in the same order at the same times, and wrote the same bytes.
     pub fn trace_hash(&self) -> u64 {
         self.0.with(|world| world.hash)
     }
@@ -61,29 +64,28 @@ impl Sim {
         self.0.with(|world| world.trace(number));
     }
 
-    /// Runs `main` on core 0 of a host until it ends, and everything else meanwhile.
+    /// Spawns `main` on core 0 of `host`, and runs the whole simulation until `main` completes.
     ///
     /// # Panics
-    /// If a task panics; if nothing can happen any more and `main` has not ended; if a limit of
-    /// [`Options`] is reached.
+    /// If a task panics, if `main` is killed or deadlocks, or if a limit of [`Options`] is reached.
     pub fn block_on<T: 'static>(&self, host: &Host, main: impl Future<Output = T> + 'static) -> T {
         let (tx, mut rx) = oneshot();
         host.runtime(CoreId(0)).spawn(async move {
-            let out = main.await;
-            // The receiver is this call.
-            let _ = tx.send(out);
+            let output = main.await;
+            // The loop below holds the receiver.
+            let _ = tx.send(output);
         });
         let mut context = Context::from_waker(Waker::noop());
         loop {
             match std::pin::Pin::new(&mut rx).poll(&mut context) {
-                Poll::Ready(Some(out)) => return out,
+                Poll::Ready(Some(output)) => return output,
                 Poll::Ready(None) => panic!("the main task was killed"),
                 Poll::Pending => assert!(self.step(), "deadlock: nothing will ever happen"),
             }
         }
     }
 
-    /// Lets time pass, whatever happens in it.
+    /// Runs the simulation for at least `duration` of simulated time.
     pub fn run_for(&self, duration: Duration) {
         let end = self.now() + duration;
         while self.now() < end {
@@ -93,7 +95,7 @@ impl Sim {
         }
     }
 
-    /// One poll or one event. False if there is none.
+    /// Polls one task or fires one event. Returns false if nothing is left to run.
     pub fn step(&self) -> bool {
         match self.0.with(World::next) {
             Next::Nothing => return false,
@@ -111,8 +113,9 @@ impl Sim {
                     self.abort(panic);
                     true
                 });
-                // The task may have been killed by what it did.
-                let rest = self.0.with(|world| match world.tasks.get_mut(&task) {
+                // The task may have killed its own process during the poll. A future is dropped
+                // only after the borrow has ended, because its destructors may access the world.
+                let to_drop = self.0.with(|world| match world.tasks.get_mut(&task) {
                     Some(_) if done => (world.tasks.remove(&task), Some(future)),
                     Some(cell) => {
                         cell.future = Some(future);
@@ -120,23 +123,25 @@ impl Sim {
                     }
                     None => (None, Some(future)),
                 });
-                drop(rest);
+                drop(to_drop);
             }
         }
         self.0.with(|world| world.assert_alive());
         true
     }
 
-    /// A task has panicked. That ends the simulation, unless the watcher of its host ends only the process.
-    fn abort(&self, panic: Box<dyn Any + Send>) {
+    /// Passes a task's panic to the panic watcher of its host. Unless the watcher handles it by
+    /// ending the process, the panic ends the simulation.
+    fn abort/*>handle_task_panic*/(&self, panic: Box<dyn Any + Send>) {
         let host = self.whereabouts().get().1 as usize;
         let watcher = self.0.with(|world| world.host(host).on_panic.clone());
-        let told = watcher.zip(panic.downcast_ref::<String>());
-        if !told.is_some_and(|(watcher, words)| watcher(words)) {
+        let watched = watcher.zip(panic.downcast_ref::<String>());
+        if !watched.is_some_and(|(watcher, message)| watcher(message)) {
             resume_unwind(panic);
         }
     }
 
+    /// Executes an event that is due.
     fn fire(&self, event: Event) {
         match event {
             Event::Wake(waker) => waker.wake(),
@@ -146,9 +151,9 @@ impl Sim {
         }
     }
 
-    /// A core of a host in its present life.
+    /// Returns the runtime of a core in the host's current process.
     pub(crate) fn runtime(&self, host: usize, core: CoreId) -> SimRuntime {
-        let (life, index) = self.0.with(|world| {
+        let (generation, index) = self.0.with(|world| {
             let index = world.core(host, core);
             (world.host(host).life, index)
         });
@@ -156,34 +161,34 @@ impl Sim {
             sim: self.clone(),
             host,
             core,
-            life,
+            life: generation,
             index,
         }
     }
 
-    /// Ends the simulation: every task of every host is dropped, and then what is to happen and
-    /// what the disks hold. Whoever still has a runtime of it keeps an empty world alive.
+    /// Ends the simulation. Drops all tasks of all hosts, and then the scheduled events and the
+    /// content of the disks. A runtime handle that remains keeps only an empty world alive.
     pub fn shut_down(&self) {
         loop {
-            let gone = self.0.with(|world| {
+            let removed = self.0.with(|world| {
                 for host in &mut world.hosts {
                     host.life += 1;
                 }
                 let hosts = 0..world.hosts.len();
-                let gone = hosts.map(|host| {
+                let removed = hosts.map(|host| {
                     let listeners = std::mem::take(&mut world.hosts[host].listeners);
                     (world.take_host_tasks(host), listeners)
                 });
-                gone.collect::<Vec<_>>()
+                removed.collect::<Vec<_>>()
             });
-            if gone
+            if removed
                 .iter()
                 .all(|(tasks, listeners)| tasks.is_empty() && listeners.is_empty())
             {
                 break;
             }
         }
-        let rest = self.0.with(World::take_rest);
-        drop(rest);
+        let events_and_disks = self.0.with(World::take_rest);
+        drop(events_and_disks);
     }
 }

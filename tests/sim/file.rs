@@ -1,4 +1,4 @@
-//! Direct files of a simulated disk.
+//! Direct I/O on the files of a simulated disk.
 
 use std::future::Future;
 use std::io;
@@ -11,22 +11,27 @@ use crate::disk::{Data, Inode};
 use crate::request::{Reply, Request};
 use crate::runtime::SimRuntime;
 
-/// A file that is open for direct I/O.
+/// Linux's error number for a write to a file that is open only for reading.
+const EBADF: i32 = 9;
+
+/// A simulated file that is open for direct I/O.
 #[derive(Clone)]
 pub(crate) struct SimFile {
     rt: SimRuntime,
     inode: Inode,
     writable: bool,
     alignment: u32,
-    /// Held while any clone lives.
+    /// The write lock, which is held until the last clone is dropped.
     _lock: Option<Arc<()>>,
 }
 
-fn done(reply: Reply) {
+/// Asserts that a reply carries no data.
+fn done/*>expect_done*/(reply: Reply) {
     assert!(matches!(reply, Reply::Done));
 }
 
 impl SimFile {
+    /// Wraps an opened inode. The file is writable if `lock` holds its write lock.
     pub(crate) fn new(rt: SimRuntime, inode: Inode, lock: Option<Arc<()>>) -> Self {
         let alignment = rt.host().disk(|disk| disk.alignment);
         Self {
@@ -46,27 +51,30 @@ impl SimFile {
         );
     }
 
+    /// Writes `buf` at `position`, as the plain or durable write that `make_request` builds.
+    /// Returns the buffer with the result.
     #[track_caller]
-    fn put(
+    fn put/*>submit_write*/(
         &self,
         buf: AlignedBuf,
         position: u64,
-        make: fn(Inode, Data) -> Request,
+        make_request: fn(Inode, Data) -> Request,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + use<> + 'static {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
         let writable = self.writable;
-        // No closure: it would be the caller.
-        let asked = if writable && !buf.is_empty() {
-            Some(self.rt.ask(make(self.inode, Data::new(position, &buf))))
+        // Don't move this into a closure: `#[track_caller]` would report the closure as the call
+        // site.
+        let reply = if writable && !buf.is_empty() {
+            Some(self.rt.ask(make_request(self.inode, Data::new(position, &buf))))
         } else {
             None
         };
         async move {
-            match asked {
-                Some(asked) => (asked.await.map(done), buf),
+            match reply {
+                Some(reply) => (reply.await.map(done), buf),
                 None if writable => (Ok(()), buf),
-                None => (Err(io::Error::from_raw_os_error(9)), buf),
+                None => (Err(io::Error::from_raw_os_error(EBADF)), buf),
             }
         }
     }
@@ -83,8 +91,8 @@ impl FileBackend for SimFile {
 
     #[track_caller]
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
-        let asked = self.rt.ask(Request::Bytes(self.inode));
-        async move { asked.await.map(Reply::bytes) }
+        let reply = self.rt.ask(Request::Bytes(self.inode));
+        async move { reply.await.map(Reply::bytes) }
     }
 
     #[track_caller]
@@ -95,14 +103,14 @@ impl FileBackend for SimFile {
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> + 'static {
         self.assert_aligned(position);
         self.assert_aligned(buf.capacity() as u64);
-        let asked = self.rt.ask(Request::Read {
+        let reply = self.rt.ask(Request::Read {
             file: self.inode,
             position,
             room: buf.capacity(),
         });
         async move {
             buf.set_len(0);
-            let result = asked.await.map(|reply| {
+            let result = reply.await.map(|reply| {
                 let content = reply.content();
                 buf.extend_from_slice(&content);
                 content.len() as u32
@@ -135,8 +143,8 @@ impl FileBackend for SimFile {
             file: self.inode,
             upto: 0,
         };
-        let asked = self.rt.ask(flush);
-        async move { asked.await.map(done) }
+        let reply = self.rt.ask(flush);
+        async move { reply.await.map(done) }
     }
 
     #[track_caller]
@@ -145,21 +153,22 @@ impl FileBackend for SimFile {
             file: self.inode,
             upto: 0,
         };
-        let asked = self.rt.ask(flush);
-        async move { asked.await.map(done) }
+        let reply = self.rt.ask(flush);
+        async move { reply.await.map(done) }
     }
 
     #[track_caller]
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
         let file = self.inode;
-        let asked = self.rt.ask(Request::SetBytes { file, bytes });
-        async move { asked.await.map(done) }
+        let reply = self.rt.ask(Request::SetBytes { file, bytes });
+        async move { reply.await.map(done) }
     }
 }
 
 impl SimFile {
-    /// A buffered write of a whole small file, of any length.
-    pub(crate) fn small(&self, bytes: &[u8]) -> Request {
+    /// Builds the request for a buffered write of a whole small file. Its length need not be
+    /// aligned.
+    pub(crate) fn small/*>whole_file_write*/(&self, bytes: &[u8]) -> Request {
         Request::Write {
             file: self.inode,
             data: Data::new(0, bytes),

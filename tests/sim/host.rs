@@ -1,4 +1,4 @@
-//! A machine: it starts, it is killed, its power fails.
+//! A simulated machine, on which tests start a process, kill it, or cut the power.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -14,7 +14,8 @@ use crate::request::End;
 use crate::stream::host_address;
 use crate::watch::Removal;
 
-/// A machine with cores, one disk, and an address. Clones are the same machine.
+/// A handle to a simulated machine with cores, one disk and an IP address. Clones refer to the same
+/// machine.
 #[derive(Clone)]
 pub struct Host {
     sim: Sim,
@@ -26,7 +27,8 @@ impl Host {
         Self { sim, index }
     }
 
-    /// The host's number, by the order in which hosts were added; as [`crate::Links`] names it.
+    /// Returns the index by which [`crate::Links`] identifies this host. Hosts are numbered in the
+    /// order in which they were added.
     pub fn index(&self) -> usize {
         self.index
     }
@@ -35,18 +37,18 @@ impl Host {
         host_address(self.index).into()
     }
 
-    /// Another one after each loss of power.
+    /// Returns an id of the current boot, which changes with each power loss.
     pub fn boot_id(&self) -> String {
-        let boot = self.sim.0.with(|world| world.host(self.index).boot);
-        format!("{}-{boot}", self.index)
+        let power_losses = self.sim.0.with(|world| world.host(self.index).boot);
+        format!("{}-{power_losses}", self.index)
     }
 
     pub fn sim(&self) -> &Sim {
         &self.sim
     }
 
-    /// A core of the process that runs now. After a crash a new one is needed: what is spawned on
-    /// the old one is dropped, and its operations never end.
+    /// Returns the runtime of a core in the current process. Call this again after a crash: the old
+    /// runtime drops what is spawned on it, and its operations never complete.
     pub fn runtime(&self, core: CoreId) -> Runtime {
         Runtime::new(self.sim.runtime(self.index, core))
     }
@@ -62,64 +64,68 @@ impl Host {
         }
     }
 
-    /// Looks at the disk, to change its faults or its bits.
+    /// Calls `change` with the host's disk, to inspect it, corrupt it or inject faults.
     pub fn disk<O>(&self, change: impl FnOnce(&mut Disk) -> O) -> O {
         self.sim
             .0
             .with(|world| change(&mut world.host(self.index).disk))
     }
 
-    /// Calls `watcher` after each operation of a process that may have unlinked, replaced or shortened a file.
-    /// No task runs meanwhile, and the watcher may look at all disks.
+    /// Registers `watcher` to be called after each operation that may have unlinked, replaced or
+    /// truncated a file. No task runs during the call, and the watcher may inspect all disks.
     pub fn watch_removals(&self, watcher: impl Fn(&Removal) + 'static) {
         self.sim
             .0
             .with(|world| world.host(self.index).watcher = Some(Rc::new(watcher)));
     }
 
-    /// `watcher` gets the words of each panic on this host. It kills the process and says true, or the simulation ends.
+    /// Registers `watcher` to receive the message of each panic on this host. It either kills the
+    /// process and returns true, or returns false to let the panic end the simulation.
     pub fn watch_panics(&self, watcher: impl Fn(&str) -> bool + 'static) {
         self.sim
             .0
             .with(|world| world.host(self.index).on_panic = Some(Rc::new(watcher)));
     }
 
-    /// The process dies at once (SIGKILL); the operating system lives on.
+    /// Kills the process at once, like SIGKILL. The operating system keeps running, so completed
+    /// writes survive.
     pub fn kill(&self) {
         self.end(End::Kill);
     }
 
-    /// The machine loses its power.
+    /// Cuts the power. The process dies, and unflushed writes may be lost.
     pub fn power_loss(&self) {
         self.end(End::PowerLoss);
     }
 
-    fn end(&self, end: End) {
+    /// Ends the current process: interrupts its disk operations, and drops its tasks and listeners.
+    fn end/*>crash*/(&self, kind: End) {
         let mut removals = Vec::new();
-        let gone = self.sim.0.with(|world| {
+        let to_drop = self.sim.0.with(|world| {
             let host = &mut world.hosts[self.index];
             host.life += 1;
             host.descriptors_gone = false;
-            host.dark = end == End::PowerLoss;
+            host.dark = kind == End::PowerLoss;
             let listeners = std::mem::take(&mut host.listeners);
-            let underway = std::mem::take(&mut host.underway);
-            for operation in underway.values() {
+            let in_flight = std::mem::take(&mut host.underway);
+            for operation in in_flight.values() {
                 removals.extend(operation.removals(host));
                 operation.interrupt(&mut host.disk, &mut world.random);
             }
-            if end == End::PowerLoss {
+            if kind == End::PowerLoss {
                 host.boot += 1;
                 host.disk.power_loss(&mut world.random);
             }
             world.trace(self.index as u64);
-            (world.take_host_tasks(self.index), underway, listeners)
+            (world.take_host_tasks(self.index), in_flight, listeners)
         });
-        // Outside: what is dropped may look at the world.
-        drop(gone);
+        // Drop these after the borrow has ended, because their destructors may access the world.
+        drop(to_drop);
         self.sim.tell_removals(self.index, &removals);
     }
 
-    /// Ends one core in order: its tasks are dropped, and what they spawn meanwhile.
+    /// Shuts one core down. Its tasks are dropped, along with any that they spawn while being
+    /// dropped.
     pub fn stop_core(&self, core: CoreId) {
         let index = self.sim.0.with(|world| {
             let index = world.core(self.index, core);
@@ -129,7 +135,7 @@ impl Host {
         drop(self.sim.0.with(|world| world.take_tasks(index)));
     }
 
-    /// All cores stand still for a while (SIGSTOP, a hypervisor that is busy).
+    /// Suspends all cores for `duration`, like SIGSTOP or a busy hypervisor.
     pub fn pause(&self, duration: Duration) {
         self.sim.0.with(|world| world.pause(self.index, duration));
     }
@@ -138,17 +144,18 @@ impl Host {
         self.sim.0.with(|world| world.is_paused(self.index))
     }
 
-    /// Sets this host's wall clock apart from simulated time, in milliseconds.
+    /// Sets the difference between this host's wall clock and the simulated time.
     pub fn set_wall_skew(&self, skew_ms: i64) {
         self.sim
             .0
             .with(|world| world.host(self.index).wall_skew_ms = skew_ms);
     }
 
-    /// With true, connect, listen and accept fail with EMFILE.
-    pub fn exhaust_descriptors(&self, gone: bool) {
+    /// Sets whether the process is out of file descriptors. While it is, connect, listen and accept
+    /// fail with EMFILE.
+    pub fn exhaust_descriptors(&self, exhausted: bool) {
         self.sim
             .0
-            .with(|world| world.host(self.index).descriptors_gone = gone);
+            .with(|world| world.host(self.index).descriptors_gone = exhausted);
     }
 }

@@ -1,53 +1,62 @@
-//! The simulator: whole nodes in one thread, with simulated time, disks and network.
+//! The deterministic simulator: whole nodes in one thread, with simulated time, disks and network.
 //!
-//! [`Sim`] is a world of hosts. Each host has cores, and each core is a [`Runtime`](corelog_rt::Runtime)
-//! of `rt`, so that the rooms above run here as they run on a machine. One seed decides every
-//! choice (which task runs, how long an operation takes, what a crash leaves behind), so a seed
-//! replays a failure identically; [`Sim::trace_hash`] tells two runs apart.
+//! A [`Sim`] contains hosts. Each host has cores, and each core is a
+//! [`Runtime`](corelog_rt::Runtime), so the crates above `rt` run here as they do on a real
+//! machine. One seed determines every choice: which task runs, how long an operation takes, and
+//! what a crash leaves behind. A seed therefore replays a failure exactly. [`Sim::trace_hash`]
+//! shows whether two runs were identical.
 //!
-//! Nothing here is used by a broker, and nothing here depends on how fast the machine is.
+//! The broker never uses this crate, and no result depends on the speed of the real machine.
 //!
 //! # Fault model
-//! **Process crash** ([`Host::kill`]): tasks vanish at an await. Completed operations of files and
-//! folders stay; each one in flight happens wholly, in part, or not at all.
+//! **Process crash** ([`Host::kill`]): tasks are dropped at an await. Completed operations on files
+//! and directories persist. Each operation in flight takes effect fully, partly, or not at all.
 //!
-//! **Power loss** ([`Host::power_loss`]): as above, and of what was completed only this stays for
-//! certain:
-//! - bytes of a `commit` that returned Ok, and a file length that covers them;
-//! - everything written to a file, and its length, before a `sync_data` or `sync_all` began that
-//!   returned Ok;
-//! - names in a folder that were made, changed or removed before a `sync_dir` of that folder
-//!   began that returned Ok. A rename between two folders is one change: flushing either keeps it.
+//! **Power loss** ([`Host::power_loss`]): like a process crash, but only these completed changes
+//! are certain to survive:
+//! - the bytes of a successful `commit`, and a file length that covers them;
+//! - the data and length that a file had when a successful `sync_data` or `sync_all` began;
+//! - the entries that a directory had when a successful `sync_dir` of it began. A rename between
+//!   two directories is one change, so flushing either directory makes it durable.
 //!
-//! Every other write is kept whole, dropped, cut short, or torn: each 512-byte sector is the new or
-//! the old one. Writes to different places are lost independently, so a later one may survive
-//! an earlier one. A flush of one file keeps nothing of another. Changes of a file's length
-//! survive as a prefix; a length that survives without its bytes reads as zeros. Changes of names
-//! survive as a prefix in each folder, independent of other folders and of the files' bytes. This
-//! is weaker than ext4 with ordered data, which commits changes of names in one global order.
+//! Every other write is kept, dropped, cut short, or torn: each 512-byte sector is either new or
+//! old. Writes to different positions are lost independently, so a later write may survive while an
+//! earlier one is lost. Flushing one file has no effect on another file.
 //!
-//! **Order** ([`Disk::held`]): a test may hold up the files of one folder, so that later writes to
-//! other files are durable first.
+//! Changes of a file's length survive as a prefix. If a length survives without its data, the file
+//! reads as zeros there. Changes of entries survive as a prefix per directory, independently of
+//! other directories and of file data. This is weaker than ext4 with ordered data, which commits
+//! directory changes in one global order.
 //!
-//! **Errors** ([`DiskFaults`]): a failed write may have changed any of its sectors. After a failed
-//! flush, what it should have kept is durable or not for good: a later flush that succeeds does
-//! not bring it back (the kernel has marked the pages clean). **Full disk**: a write or a resize that
-//! needs space fails and changes nothing. **Bit flips** change what is read and what is durable.
+//! **Reordering** ([`Disk::held`]): a test may stall the files of one directory, so that
+//! later writes to other files become durable first.
 //!
-//! **A person at the disk**: files are deleted ([`Disk::delete`]), the disk is replaced by an empty one,
-//! or a [`Snapshot`] is put back.
+//! **I/O errors** ([`DiskFaults`]): a failed write may have changed any of its sectors. A failed
+//! flush makes a random part of its data durable. A later successful flush does not write the rest,
+//! because the kernel has marked the pages clean.
+//!
+//! **Full disk**: a write that needs more space fails after writing the pages that fit. A resize
+//! that needs more space fails without effect.
+//!
+//! **Bit flips** change both the visible and the durable bytes.
+//!
+//! **Operator actions**: files are deleted ([`Disk::delete`]), the disk is replaced by an empty
+//! one, or a [`Snapshot`] is restored.
 //!
 //! **Network** ([`Links`]): messages between hosts are dropped, duplicated, delayed and thereby
-//! reordered; a pair of hosts may be cut in one direction or both. Streams are TCP: bytes arrive
-//! in order or not at all. While a link is cut, a kernel sends again ever more seldom, and connecting
-//! waits. Each connection has the pace of its link ([`Links::slow`]). [`Sim::reset_streams`] breaks
-//! connections. A killed process closes its own; a machine that loses its power does not, and the
-//! other end notices nothing until it has sent something and that machine runs again.
+//! reordered. A link may be cut in one direction or both. Streams behave like TCP: bytes arrive in
+//! order or not at all. While a link is cut, the sender retransmits with exponential backoff, and
+//! connection attempts wait. Each connection gets the bandwidth of its link
+//! ([`Links::slow`]), and [`Sim::reset_streams`] breaks connections.
 //!
-//! **Names** ([`NameServer`]): a name gets other addresses, or no look-up succeeds for a while.
+//! The connections of a killed process are closed. After a power loss they stay half open: the peer
+//! notices nothing until it has sent something and the machine runs again.
 //!
-//! **Clocks**: the monotonic clock of all hosts is one; wall clocks can be set apart.
-//! **Pauses**: a core, or a whole host, stands still for a while ([`Host::pause`]).
+//! **DNS** ([`NameServer`]): a name gets other addresses, or all lookups fail for a while.
+//!
+//! **Clocks**: all hosts share one monotonic clock. Their wall clocks can be skewed.
+//!
+//! **Pauses**: a core or a whole host is suspended for a while ([`Host::pause`]).
 
 mod disk;
 mod executor;
@@ -55,9 +64,9 @@ mod file;
 mod host;
 mod links;
 mod listener;
-mod names;
+mod names/*>name_server*/;
 mod pipe;
-mod request;
+mod request/*>disk_request*/;
 mod runtime;
 mod seed_report;
 mod stream;

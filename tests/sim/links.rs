@@ -1,4 +1,4 @@
-//! The network between hosts: which ways are cut, and what happens to a message.
+//! The network between hosts: cut links, bandwidth limits, and the loss and delay of messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,15 +9,25 @@ use crate::executor::Sim;
 use crate::pipe::Wire;
 use crate::world::Event;
 
-/// What the network does to messages, and to the packets of streams. Rates are per mille of either.
-/// A stream loses, doubles and reorders nothing: its packets are sent again, and come later.
+/// The extra delay of a stream's packet that is lost and retransmitted.
+const RETRANSMIT_DELAY_US: u64 = 200_000;
+/// The upper bound on the extra delay of a late message or packet.
+const LATE_DELAY_US_MAX: u64 = 500_000;
+/// The minimum time that a message takes from one host to another.
+const MESSAGE_DELAY_US_MIN: u64 = 20;
+
+/// The random loss, duplication and delay of messages and of the packets of streams. A stream never
+/// loses, duplicates or reorders bytes: its lost packets are retransmitted, and arrive later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Weather {
-    pub lost: u32,
-    pub doubled: u32,
-    /// Delayed by up to half a second, which overtakes others.
-    pub late: u32,
-    /// Of the rest, in microseconds.
+pub struct Weather/*>PacketFaults*/ {
+    /// The rate at which messages and packets are lost.
+    pub lost/*>lost_per_mille*/: u32,
+    /// The rate at which messages are delivered twice.
+    pub doubled/*>duplicated_per_mille*/: u32,
+    /// The rate at which messages and packets are delayed by up to half a second, so that other
+    /// messages overtake them.
+    pub late/*>late_per_mille*/: u32,
+    /// The upper bound on the ordinary random delay of each message and packet.
     pub delay_us_max: u32,
 }
 
@@ -32,37 +42,40 @@ impl Default for Weather {
     }
 }
 
-/// The ways between hosts, by their indexes. A host always reaches itself.
+/// The directed network links between hosts, which are identified by their indexes. A host can
+/// always reach itself.
 #[derive(Default)]
 pub struct Links {
-    pub weather: Weather,
-    /// From, to.
+    pub weather/*>packet_faults*/: Weather,
+    /// The links that drop all traffic, as `(from, to)`.
     cut: BTreeSet<(usize, usize)>,
-    /// Of the ways that have one: how many bytes of each connection pass in a second.
-    paces: BTreeMap<(usize, usize), u64>,
-    /// Of the ways that have one: how much later each packet of a stream arrives.
-    lags: BTreeMap<(usize, usize), Duration>,
-    /// Hosts whose streams the weather spares.
-    sheltered: BTreeSet<usize>,
-    pub(crate) wires: Vec<Wire>,
+    /// The bytes per second and connection, for each link that has a limit.
+    paces/*>bandwidth_limits*/: BTreeMap<(usize, usize), u64>,
+    /// The additional delay of each stream packet, for each link that has one.
+    lags/*>extra_latencies*/: BTreeMap<(usize, usize), Duration>,
+    /// The hosts whose streams are exempt from packet faults and extra latency.
+    sheltered/*>exempt_hosts*/: BTreeSet<usize>,
+    /// Weak references to all connections, for [`Sim::reset_streams`].
+    pub(crate) wires/*>connections*/: Vec<Wire>,
 }
 
 impl Links {
-    /// Nothing goes from one host to the other; the way back is another.
+    /// Drops all traffic from one host to another. The opposite direction is not affected.
     pub fn cut(&mut self, from: usize, to: usize) {
         self.cut.insert((from, to));
     }
 
-    /// The weather doesn't delay the streams of this host. So clients keep the nodes busy while the nodes hardly hear
-    /// each other.
-    pub fn shelter(&mut self, host: usize) {
+    /// Exempts the streams of `host` from packet faults and extra latency. Clients can then keep
+    /// the nodes busy while the nodes barely reach each other.
+    pub fn shelter/*>exempt_from_delays*/(&mut self, host: usize) {
         self.sheltered.insert(host);
     }
 
-    /// Cuts every way between hosts of which one is in `side` and the other is not.
-    pub fn split(&mut self, hosts: usize, side: &[usize]) {
-        for from in 0..hosts {
-            for to in 0..hosts {
+    /// Partitions the network: cuts all links between the hosts in `side` and the others among the
+    /// first `host_count` hosts.
+    pub fn split(&mut self, host_count: usize, side: &[usize]) {
+        for from in 0..host_count {
+            for to in 0..host_count {
                 if side.contains(&from) != side.contains(&to) {
                     self.cut(from, to);
                 }
@@ -70,29 +83,30 @@ impl Links {
         }
     }
 
-    /// From now on, each connection carries so many bytes per second from one host to the other: a
-    /// narrow network shares itself out between connections.
+    /// Limits the bandwidth from one host to another. The limit applies per connection, like the
+    /// share that each connection gets of a congested link.
     ///
     /// # Panics
-    /// If that is 0.
-    pub fn slow(&mut self, from: usize, to: usize, bytes_per_second: u64) {
+    /// If the rate is 0.
+    pub fn slow/*>limit_bandwidth*/(&mut self, from: usize, to: usize, bytes_per_second: u64) {
         assert!(bytes_per_second > 0);
         self.paces.insert((from, to), bytes_per_second);
     }
 
-    /// From now on, the streams from one host to the other take so much longer.
-    pub fn lag(&mut self, from: usize, to: usize, lag: Duration) {
-        self.lags.insert((from, to), lag);
+    /// Delays all later stream packets from one host to another by `latency`.
+    pub fn lag/*>set_extra_latency*/(&mut self, from: usize, to: usize, latency: Duration) {
+        self.lags.insert((from, to), latency);
     }
 
-    /// How long so many bytes take to leave.
-    pub(crate) fn pace(&self, from: usize, to: usize, bytes: usize) -> Duration {
-        let pace = self.paces.get(&(from, to));
-        let us = |pace| bytes as u64 * 1_000_000 / pace;
-        Duration::from_micros(pace.copied().map_or(0, us))
+    /// Returns how long sending `bytes` takes under the link's bandwidth limit, or zero without a
+    /// limit.
+    pub(crate) fn pace/*>transmission_time*/(&self, from: usize, to: usize, bytes: usize) -> Duration {
+        let rate = self.paces.get(&(from, to));
+        let micros = |rate| bytes as u64 * 1_000_000 / rate;
+        Duration::from_micros(rate.copied().map_or(0, micros))
     }
 
-    /// All ways are open, and as fast as the hosts.
+    /// Removes all cuts, bandwidth limits and extra latencies. The random packet faults remain.
     pub fn heal(&mut self) {
         self.cut.clear();
         self.paces.clear();
@@ -103,44 +117,45 @@ impl Links {
         from != to && self.cut.contains(&(from, to))
     }
 
-    /// How much later the next packet of a stream comes for the weather between two hosts.
-    pub(crate) fn delay(&self, from: usize, to: usize, random: &mut Random) -> Duration {
-        let weather = self.weather;
+    /// Draws the delay that packet faults and extra latency add to the next packet of a stream.
+    pub(crate) fn delay/*>packet_delay*/(&self, from: usize, to: usize, random: &mut Random) -> Duration {
+        let faults = self.weather;
         if from == to || self.sheltered.contains(&from) || self.sheltered.contains(&to) {
             return Duration::ZERO;
         }
-        let mut us = random.below(u64::from(weather.delay_us_max) + 1);
-        if random.chance(u64::from(weather.lost)) {
-            us += 200_000;
+        let mut micros = random.below(u64::from(faults.delay_us_max) + 1);
+        if random.chance(u64::from(faults.lost)) {
+            micros += RETRANSMIT_DELAY_US;
         }
-        if random.chance(u64::from(weather.late)) {
-            us += random.below(500_000);
+        if random.chance(u64::from(faults.late)) {
+            micros += random.below(LATE_DELAY_US_MAX);
         }
-        Duration::from_micros(us) + self.lags.get(&(from, to)).copied().unwrap_or_default()
+        Duration::from_micros(micros) + self.lags.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    /// When each copy of a message arrives; none if it is lost.
-    fn fates(&self, random: &mut Random) -> Vec<Duration> {
-        let weather = self.weather;
-        if random.chance(u64::from(weather.lost)) {
+    /// Draws the delay of each delivery of a message: none if it is lost, and two if it is
+    /// duplicated.
+    fn fates/*>delivery_delays*/(&self, random: &mut Random) -> Vec<Duration> {
+        let faults = self.weather;
+        if random.chance(u64::from(faults.lost)) {
             return Vec::new();
         }
-        let copies = 1 + usize::from(random.chance(u64::from(weather.doubled)));
+        let copies = 1 + usize::from(random.chance(u64::from(faults.doubled)));
         (0..copies)
             .map(|_| {
-                let mut us = 20 + random.below(u64::from(weather.delay_us_max) + 1);
-                if random.chance(u64::from(weather.late)) {
-                    us += random.below(500_000);
+                let mut micros = MESSAGE_DELAY_US_MIN + random.below(u64::from(faults.delay_us_max) + 1);
+                if random.chance(u64::from(faults.late)) {
+                    micros += random.below(LATE_DELAY_US_MAX);
                 }
-                Duration::from_micros(us)
+                Duration::from_micros(micros)
             })
             .collect()
     }
 }
 
 impl Sim {
-    /// Sends a message from one host to another: `deliver` is called for each copy that arrives.
-    /// A way that is cut when it would arrive loses it too.
+    /// Sends a datagram-like message from one host to another, and calls `deliver` for each copy
+    /// that arrives. The message is also lost if the link is cut at its departure or arrival.
     pub fn post<M: Clone + 'static>(
         &self,
         from: usize,
@@ -148,14 +163,14 @@ impl Sim {
         message: M,
         deliver: impl Fn(M) + Clone + 'static,
     ) {
-        let fates = self.0.with(|world| {
+        let delays = self.0.with(|world| {
             if world.links.is_cut(from, to) {
                 Vec::new()
             } else {
                 world.links.fates(&mut world.random)
             }
         });
-        for delay in fates {
+        for delay in delays {
             let message = message.clone();
             let deliver = deliver.clone();
             let call = move |sim: &Sim| {

@@ -1,4 +1,5 @@
-//! Listening sockets. Several may share a port; a connection goes to any of them.
+//! Simulated listening sockets, and connecting to them. Several sockets may share a port, and each
+//! new connection goes to a random one.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -15,20 +16,27 @@ use crate::runtime::SimRuntime;
 use crate::stream::SimStream;
 use crate::world::{Queue, World};
 
-/// Connections that nobody has accepted yet. Bounded by who connects.
+/// Linux's error number for a process that is out of file descriptors.
+const EMFILE: i32 = 24;
+
+/// The connections of a listening socket that are not accepted yet. Bounded only by the clients
+/// that connect.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    /// Of the socket.
-    number: u64,
-    pub(crate) waiting: Queue<SimStream>,
+    /// The id of the listening socket that owns this backlog.
+    number/*>socket_id*/: u64,
+    pub(crate) waiting/*>connections*/: Queue<SimStream>,
+    /// The tasks that wait in `accept`.
     pub(crate) wakers: Vec<Waker>,
 }
 
-struct Socket {
+/// A socket that is bound to a port. Dropping it unbinds it, and closes the connections in its
+/// backlog.
+struct Socket/*>ListenSocket*/ {
     rt: SimRuntime,
     address: SocketAddr,
     backlog: Shared<Backlog>,
-    number: u64,
+    number/*>id*/: u64,
 }
 
 impl Drop for Socket {
@@ -40,34 +48,36 @@ impl Drop for Socket {
             if host.life == rt.life
                 && let Some(sockets) = host.listeners.get_mut(&port)
             {
-                // Connections that came meanwhile are closed with the backlog.
+                // Connections that were never accepted are closed below, with the backlog.
                 sockets.retain(|other| other.with(|other| other.number != self.number));
                 if sockets.is_empty() {
                     host.listeners.remove(&port);
                 }
             }
         });
-        let waiting = self
+        let unaccepted = self
             .backlog
             .with(|backlog| std::mem::take(&mut backlog.waiting));
-        drop(waiting);
+        drop(unaccepted);
     }
 }
 
+/// A TCP listener on a simulated host.
 pub(crate) struct SimListener(Rc<Socket>);
 
-fn no_descriptors() -> io::Error {
-    io::Error::from_raw_os_error(24)
+fn no_descriptors/*>too_many_files_error*/() -> io::Error {
+    io::Error::from_raw_os_error(EMFILE)
 }
 
 impl SimListener {
+    /// Binds a listener to `address`. Port 0 selects the host's next ephemeral port.
     pub(crate) fn new(rt: SimRuntime, mut address: SocketAddr) -> io::Result<Self> {
-        let number = rt.sim.0.with(|world| {
+        let socket_id = rt.sim.0.with(|world| {
             world.next_operation += 1;
             world.next_operation
         });
         let backlog = Shared::new(Backlog {
-            number,
+            number: socket_id,
             ..Backlog::default()
         });
         rt.sim.0.with(|world| {
@@ -87,7 +97,7 @@ impl SimListener {
             rt,
             address,
             backlog,
-            number,
+            number: socket_id,
         })))
     }
 }
@@ -117,12 +127,15 @@ impl ListenerBackend for SimListener {
     }
 }
 
-/// When a kernel asks a second time for a connection; the wait doubles each time.
-const CONNECT_AGAIN: Duration = Duration::from_secs(1);
-const CONNECT_AGAIN_MAX: Duration = Duration::from_secs(64);
+/// The delay before the kernel first repeats a connection attempt. It doubles with each retry.
+const CONNECT_AGAIN/*>SYN_RETRY_DELAY_MIN*/: Duration = Duration::from_secs(1);
+/// The delay before the last connection attempt. If that one gets no response either, connecting
+/// times out.
+const CONNECT_AGAIN_MAX/*>SYN_RETRY_DELAY_MAX*/: Duration = Duration::from_secs(64);
 
-/// What a host answers to somebody who connects; nothing if one does not hear the other.
-fn knock(
+/// Makes one connection attempt, and returns the backlog of a listener on `port` or an error.
+/// Returns `None` if there is no response, because a link is cut or the host has no power.
+fn knock/*>try_connect*/(
     world: &mut World,
     from: usize,
     to: usize,
@@ -137,8 +150,8 @@ fn knock(
     let Some(sockets) = world.hosts[to].listeners.get(&port) else {
         return Some(Err(io::ErrorKind::ConnectionRefused.into()));
     };
-    let pick = world.random.below(sockets.len() as u64) as usize;
-    Some(Ok(sockets[pick].clone()))
+    let index = world.random.below(sockets.len() as u64) as usize;
+    Some(Ok(sockets[index].clone()))
 }
 
 /// Connects to a listener of the host that the address belongs to.
@@ -146,30 +159,30 @@ pub(crate) async fn connect(rt: SimRuntime, address: SocketAddr) -> io::Result<S
     let Some(host) = rt.host_of(address) else {
         return Err(io::ErrorKind::HostUnreachable.into());
     };
-    let mut again = CONNECT_AGAIN;
+    let mut retry_delay = CONNECT_AGAIN;
     let backlog = loop {
-        let travel = rt.sim.0.with(|world| world.latency(20, 200));
-        rt.sleep(travel).await;
-        if let Some(answer) = rt
+        let latency = rt.sim.0.with(|world| world.latency(20, 200));
+        rt.sleep(latency).await;
+        if let Some(result) = rt
             .sim
             .0
             .with(|world| knock(world, rt.host, host, address.port()))
         {
-            break answer?;
+            break result?;
         }
-        if again > CONNECT_AGAIN_MAX {
+        if retry_delay > CONNECT_AGAIN_MAX {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        rt.sleep(again).await;
-        again *= 2;
+        rt.sleep(retry_delay).await;
+        retry_delay *= 2;
     };
-    let (near, far) = SimStream::pair(&rt, host, address);
+    let (client, server) = SimStream::pair(&rt, host, address);
     let wakers = backlog.with(|backlog| {
-        backlog.waiting.push_back(far);
+        backlog.waiting.push_back(server);
         std::mem::take(&mut backlog.wakers)
     });
     for waker in wakers {
         waker.wake();
     }
-    Ok(near)
+    Ok(client)
 }

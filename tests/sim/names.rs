@@ -1,4 +1,4 @@
-//! The name server that all hosts ask.
+//! Simulated DNS resolution.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,21 +10,23 @@ use corelog_rt::backend::RuntimeBackend;
 use crate::executor::Sim;
 use crate::runtime::SimRuntime;
 
+/// The simulated DNS server that all hosts use.
 #[derive(Default)]
 pub struct NameServer {
+    /// The IP addresses of each host name.
     pub addresses: BTreeMap<String, Vec<IpAddr>>,
-    /// While it is down, each look-up fails after so long.
+    /// The delay after which each lookup fails while the server is down. `None` while it is up.
     pub outage: Option<Duration>,
 }
 
 impl Sim {
-    /// Looks at the name server, to change it.
-    pub fn names<O>(&self, change: impl FnOnce(&mut NameServer) -> O) -> O {
+    /// Calls `change` with the DNS server, to edit its records or inject an outage.
+    pub fn names/*>name_server*/<O>(&self, change: impl FnOnce(&mut NameServer) -> O) -> O {
         self.0.with(|world| change(&mut world.names))
     }
 }
 
-/// The errors have glibc's words.
+/// Resolves a host name or an IP literal. The error messages are those of glibc.
 pub(crate) async fn resolve(rt: SimRuntime, host: String) -> io::Result<Vec<IpAddr>> {
     if let Ok(address) = host.parse() {
         return Ok(vec![address]);
@@ -35,6 +37,6 @@ pub(crate) async fn resolve(rt: SimRuntime, host: String) -> io::Result<Vec<IpAd
     }
     rt.sleep(rt.sim.0.with(|world| world.latency(50, 500)))
         .await;
-    let found = rt.sim.names(|names| names.addresses.get(&host).cloned());
-    found.ok_or_else(|| io::Error::other("Name or service not known"))
+    let addresses = rt.sim.names(|names| names.addresses.get(&host).cloned());
+    addresses.ok_or_else(|| io::Error::other("Name or service not known"))
 }

@@ -1,4 +1,5 @@
-//! Disk operations: asked, underway for a while, completed or interrupted.
+//! The life cycle of a disk operation: it is submitted, stays in flight for its latency, and then
+//! completes or is interrupted by a crash.
 
 use std::future::{Future, pending};
 use std::io;
@@ -16,37 +17,44 @@ use crate::runtime::SimRuntime;
 use crate::watch::Removal;
 use crate::world::{Event, HostState, World};
 
-/// How often an operation that is held up checks whether it may end.
-const HELD_POLL: Duration = Duration::from_millis(1);
+/// The interval at which a stalled operation checks whether it may complete.
+const HELD_POLL/*>STALL_POLL_INTERVAL*/: Duration = Duration::from_millis(1);
 
-/// How a process ends.
+/// The cause of a simulated process crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum End {
+pub(crate) enum End/*>CrashKind*/ {
     Kill,
     PowerLoss,
 }
 
-pub(crate) enum Request {
-    Bytes(Inode),
+/// An operation on a simulated disk.
+pub(crate) enum Request/*>DiskRequest*/ {
+    /// Queries the length of a file.
+    Bytes/*>Length*/(Inode),
     Read {
         file: Inode,
         position: u64,
-        room: usize,
+        room/*>bytes_max*/: usize,
     },
+    /// A write that is durable only after a flush.
     Write {
         file: Inode,
         data: Data,
     },
+    /// A write that is durable when it completes.
     Commit {
         file: Inode,
         data: Data,
     },
-    /// `upto` is what was completed when it began; `ask` says it.
+    /// Makes the earlier changes of a file durable.
     Flush {
         file: Inode,
-        upto: u64,
+        /// The sequence number of the last change that completed before the flush began.
+        /// [`SimRuntime::ask`] fills it in.
+        upto/*>through*/: u64,
     },
-    SetBytes {
+    /// Truncates or extends a file.
+    SetBytes/*>SetLength*/ {
         file: Inode,
         bytes: u64,
     },
@@ -63,67 +71,77 @@ pub(crate) enum Request {
     RemoveDirAll(PathBuf),
     ReadDir(PathBuf),
     SyncDir(PathBuf),
+    /// Queries the free and total space of the file system.
     Space,
 }
 
-pub(crate) enum Reply {
+/// The result of a successful [`Request`].
+pub(crate) enum Reply/*>DiskReply*/ {
+    /// The operation returns no data.
     Done,
     Opened(Inode),
-    Bytes(u64),
+    /// The length of a file in bytes.
+    Bytes/*>Length*/(u64),
+    /// The bytes that were read.
     Content(Vec<u8>),
     Entries(Vec<DirEntry>),
     Space(Space),
 }
 
 impl Reply {
-    /// # Panics
-    /// As the others below: if the request was for something else.
-    pub(crate) fn opened(self) -> Inode {
+    /// Returns the inode of the opened file. Panics on any other reply.
+    pub(crate) fn opened/*>into_inode*/(self) -> Inode {
         match self {
             Reply::Opened(inode) => inode,
-            _ => panic!("an open is answered by a file"),
+            _ => panic!("expected the reply to an open"),
         }
     }
 
-    pub(crate) fn bytes(self) -> u64 {
+    /// Returns the length of the file. Panics on any other reply.
+    pub(crate) fn bytes/*>into_length*/(self) -> u64 {
         match self {
             Reply::Bytes(bytes) => bytes,
-            _ => panic!("a question for the length is answered by it"),
+            _ => panic!("expected the reply to a length query"),
         }
     }
 
-    pub(crate) fn content(self) -> Vec<u8> {
+    /// Returns the bytes that were read. Panics on any other reply.
+    pub(crate) fn content/*>into_content*/(self) -> Vec<u8> {
         match self {
             Reply::Content(content) => content,
-            _ => panic!("a read is answered by bytes"),
+            _ => panic!("expected the reply to a read"),
         }
     }
 
-    pub(crate) fn entries(self) -> Vec<DirEntry> {
+    /// Returns the entries of the directory. Panics on any other reply.
+    pub(crate) fn entries/*>into_entries*/(self) -> Vec<DirEntry> {
         match self {
             Reply::Entries(entries) => entries,
-            _ => panic!("a listing is answered by entries"),
+            _ => panic!("expected the reply to a directory listing"),
         }
     }
 
-    pub(crate) fn space(self) -> Space {
+    /// Returns the free and total space. Panics on any other reply.
+    pub(crate) fn space/*>into_space*/(self) -> Space {
         match self {
             Reply::Space(space) => space,
-            _ => panic!("a question for space is answered by it"),
+            _ => panic!("expected the reply to a space query"),
         }
     }
 }
 
-pub(crate) struct Underway {
+/// A disk request that was submitted and has not taken effect yet.
+pub(crate) struct Underway/*>InFlightRequest*/ {
     request: Request,
     site: Site,
-    /// It fails, whatever the rates say.
-    breaks: bool,
-    done: Sender<io::Result<Reply>>,
+    /// Whether the request fails regardless of the random error rates.
+    breaks/*>must_fail*/: bool,
+    done/*>reply_sender*/: Sender<io::Result<Reply>>,
 }
 
 impl Underway {
-    /// The files that it is about to unlink, replace or shorten, if somebody watches for that.
+    /// Captures the files that this request is about to unlink, replace or truncate. The list is
+    /// empty if the host has no removal watcher.
     pub(crate) fn removals(&self, host: &HostState) -> Vec<Removal> {
         let disk = &host.disk;
         let files = match &self.request {
@@ -140,7 +158,8 @@ impl Underway {
         files.into_iter().map(removal).collect()
     }
 
-    fn is_held_up(&self, disk: &Disk) -> bool {
+    /// Returns whether this is a write or flush of a file in a stalled directory.
+    fn is_held_up/*>is_stalled*/(&self, disk: &Disk) -> bool {
         match self.request {
             Request::Write { file, .. }
             | Request::Commit { file, .. }
@@ -149,7 +168,7 @@ impl Underway {
         }
     }
 
-    /// The process is gone: the operation happens, or not, or in part.
+    /// Applies the request fully, partly or not at all, because its process has crashed.
     pub(crate) fn interrupt(&self, disk: &mut Disk, random: &mut Random) {
         match &self.request {
             _ if self.is_held_up(disk) => {}
@@ -157,14 +176,14 @@ impl Underway {
                 disk.write_some(*file, data, random);
             }
             Request::RemoveDirAll(path) => {
-                // Fails only if it is not there.
+                // The process is dead, so an error has no receiver.
                 let _ = disk.remove_dir_all(path, random.below(10) as usize);
             }
-            // Flushes keep nothing before they end.
+            // An interrupted flush makes nothing durable.
             Request::Flush { .. } | Request::SyncDir(_) => {}
             other => {
                 if random.chance(500) {
-                    // Nobody is there to be told of an error.
+                    // The process is dead, so an error has no receiver.
                     let _ = carry_out(other, false, disk, random);
                 }
             }
@@ -172,24 +191,26 @@ impl Underway {
     }
 }
 
-fn fails(random: &mut Random, ppm: u32) -> bool {
+/// Returns true with a probability of `ppm` per million.
+fn fails/*>draw_failure*/(random: &mut Random, ppm: u32) -> bool {
     ppm > 0 && random.below(1_000_000) < u64::from(ppm)
 }
 
-/// The effect of a request on the disk, all of it at once. With `breaks` it fails as it would by
-/// chance.
-fn carry_out(
+/// Applies a request to the disk in one step. With `must_fail`, it fails in the same way as with a
+/// random I/O error.
+fn carry_out/*>execute_request*/(
     request: &Request,
-    breaks: bool,
+    must_fail: bool,
     disk: &mut Disk,
     random: &mut Random,
 ) -> io::Result<Reply> {
     let done = |()| Reply::Done;
-    let has_effect = matches!(
+    // A failed write or flush still changes the disk, so its own arm below handles the failure.
+    let fails_partially = matches!(
         request,
         Request::Write { .. } | Request::Commit { .. } | Request::Flush { .. }
     );
-    if breaks && !has_effect {
+    if must_fail && !fails_partially {
         return Err(broken());
     }
     match request {
@@ -197,28 +218,28 @@ fn carry_out(
         Request::Read {
             file,
             position,
-            room,
+            room: bytes_max,
         } => {
             if fails(random, disk.faults.read_errors_ppm) {
                 return Err(broken());
             }
-            Ok(Reply::Content(disk.read(*file, *position, *room)))
+            Ok(Reply::Content(disk.read(*file, *position, *bytes_max)))
         }
         Request::Write { file, data } => {
-            if breaks || fails(random, disk.faults.write_errors_ppm) {
+            if must_fail || fails(random, disk.faults.write_errors_ppm) {
                 disk.write_some(*file, data, random);
                 return Err(broken());
             }
             disk.write(*file, data.clone()).map(done)
         }
         Request::Commit { file, data } => {
-            let fails = breaks
+            let fails = must_fail
                 || fails(random, disk.faults.write_errors_ppm)
                 || fails(random, disk.faults.flush_errors_ppm);
             if fails {
                 disk.write_some(*file, data, random);
-                let upto = disk.completed(*file);
-                disk.flush_in_vain(*file, upto, random);
+                let through = disk.completed(*file);
+                disk.flush_in_vain(*file, through, random);
                 return Err(broken());
             }
             if disk.faults.forgets_flushes {
@@ -227,25 +248,25 @@ fn carry_out(
                 disk.commit(*file, data).map(done)
             }
         }
-        Request::Flush { file, upto } => {
-            if breaks || fails(random, disk.faults.flush_errors_ppm) {
-                disk.flush_in_vain(*file, *upto, random);
+        Request::Flush { file, upto: through } => {
+            if must_fail || fails(random, disk.faults.flush_errors_ppm) {
+                disk.flush_in_vain(*file, *through, random);
                 return Err(broken());
             }
             disk.allocate(random)
-                .inspect_err(|_| disk.flush_in_vain(*file, *upto, random))?;
+                .inspect_err(|_| disk.flush_in_vain(*file, *through, random))?;
             if !disk.faults.forgets_flushes {
-                disk.flush(*file, *upto);
+                disk.flush(*file, *through);
             }
             Ok(Reply::Done)
         }
         Request::SetBytes { file, bytes } => disk.set_bytes(*file, *bytes).map(done),
-        names => change_names(names, disk, random),
+        other => change_names(other, disk, random),
     }
 }
 
-/// The same of requests about names and folders.
-fn change_names(request: &Request, disk: &mut Disk, random: &mut Random) -> io::Result<Reply> {
+/// Applies a request that concerns paths, directories or free space rather than an open file.
+fn change_names/*>execute_file_system_request*/(request: &Request, disk: &mut Disk, random: &mut Random) -> io::Result<Reply> {
     let done = |()| Reply::Done;
     if matches!(request, Request::Rename { .. } | Request::SyncDir(_)) {
         disk.allocate(random)?;
@@ -264,30 +285,31 @@ fn change_names(request: &Request, disk: &mut Disk, random: &mut Random) -> io::
             disk.sync_dir(path).map(done)
         }
         Request::Space => Ok(Reply::Space(disk.space())),
-        _ => unreachable!("it is about a file's bytes"),
+        _ => unreachable!("the caller handles requests on open files"),
     }
 }
 
-/// How long the bytes of a request take, with the wait for those of earlier ones.
-fn transfer(disk: &mut Disk, now: Monotonic, request: &Request) -> Duration {
+/// Accounts for the bytes of a request. Returns their transfer time, including the wait for earlier
+/// transfers.
+fn transfer/*>queue_transfer*/(disk: &mut Disk, now: Monotonic, request: &Request) -> Duration {
     let pages = match request {
         Request::Write { data, .. } | Request::Commit { data, .. } => {
             disk.written_bytes += 4096 * data.pages.len() as u64;
             data.pages.len() as u64
         }
-        Request::Read { room, .. } => *room as u64 / 4096,
+        Request::Read { room: bytes_max, .. } => *bytes_max as u64 / 4096,
         Request::Flush { .. } => 0,
         _ => return Duration::ZERO,
     };
     match &mut disk.bandwidth {
-        Some(shared) => shared.transfer(now, 4096 * pages),
-        // 4 KiB in 2 µs are 2 GB/s.
+        Some(bandwidth) => bandwidth.transfer(now, 4096 * pages),
+        // 4 KiB per 2 µs is 2 GB/s.
         None => Duration::from_micros(2 * pages) * disk.faults.slowness.max(1),
     }
 }
 
-/// How long a healthy disk takes beside that.
-fn latency(world: &mut World, request: &Request) -> Duration {
+/// Draws the latency of a request on a healthy disk, excluding its transfer time.
+fn latency/*>random_latency*/(world: &mut World, request: &Request) -> Duration {
     match request {
         Request::Bytes(_) | Request::Space => world.latency(0, 2),
         Request::Read { .. } | Request::Write { .. } => world.latency(10, 100),
@@ -297,7 +319,7 @@ fn latency(world: &mut World, request: &Request) -> Duration {
     }
 }
 
-/// The time that takes the place of [`latency`] on a disk with a profile.
+/// Returns the latency that replaces [`latency`] if the disk has a profile.
 fn fixed_latency(disk: &Disk, request: &Request) -> Option<Duration> {
     match request {
         Request::Bytes(_) | Request::Space => None,
@@ -306,7 +328,8 @@ fn fixed_latency(disk: &Disk, request: &Request) -> Option<Duration> {
     }
 }
 
-fn operation(request: &Request) -> &'static str {
+/// Returns the name under which a request appears in a [`Site`].
+fn operation/*>operation_name*/(request: &Request) -> &'static str {
     match request {
         Request::Bytes(_) => "measure",
         Request::Read { .. } => "read",
@@ -324,13 +347,13 @@ fn operation(request: &Request) -> &'static str {
     }
 }
 
-/// What identifies a request in the trace.
+/// Returns the number that represents a request in the trace hash. For a write, it covers the data.
 fn fingerprint(request: &Request) -> u64 {
     match request {
         Request::Write { file, data } | Request::Commit { file, data } => {
             let pages = data.pages.iter();
-            let sums = pages.map(|(_, page)| page.as_ref().map_or(0, |p| crc32c(&p[..])));
-            sums.fold(file.0 ^ data.end, |sum, page| {
+            let checksums = pages.map(|(_, page)| page.as_ref().map_or(0, |p| crc32c(&p[..])));
+            checksums.fold(file.0 ^ data.end, |sum, page| {
                 sum.rotate_left(5).wrapping_add(u64::from(page))
             })
         }
@@ -341,9 +364,10 @@ fn fingerprint(request: &Request) -> u64 {
 }
 
 impl SimRuntime {
-    /// Asks at the first poll. Dropped later, it happens all the same. Never ends if the process has.
+    /// Submits a disk request at the first poll, and waits for its reply. Dropping the future after
+    /// that does not cancel the request. If the process has ended, the future never completes.
     #[track_caller]
-    pub(crate) fn ask(
+    pub(crate) fn ask/*>submit*/(
         &self,
         mut request: Request,
     ) -> impl Future<Output = io::Result<Reply>> + use<> + 'static {
@@ -351,37 +375,37 @@ impl SimRuntime {
         let site = Site::new(operation(&request), Location::caller());
         async move {
             let (tx, rx) = oneshot();
-            let begun = rt.sim.0.with(|world| {
+            let submitted = rt.sim.0.with(|world| {
                 if world.host(rt.host).life != rt.life {
                     return false;
                 }
                 world.trace(fingerprint(&request));
-                if let Request::Flush { file, upto } = &mut request {
-                    *upto = world.host(rt.host).disk.completed(*file);
+                if let Request::Flush { file, upto: through } = &mut request {
+                    *through = world.host(rt.host).disk.completed(*file);
                 }
                 let slowness = world.host(rt.host).disk.faults.slowness.max(1);
                 let now = world.now;
                 let latency = latency(world, &request);
                 let disk = &mut world.host(rt.host).disk;
-                let latency = disk.latency_max.map_or(latency, |most| latency.min(most));
+                let latency = disk.latency_max.map_or(latency, |max| latency.min(max));
                 let latency = fixed_latency(disk, &request).unwrap_or(latency);
-                let busy = transfer(disk, now, &request) + latency * slowness;
-                let delay = disk.serve(now, busy);
+                let service_time = transfer(disk, now, &request) + latency * slowness;
+                let delay = disk.serve(now, service_time);
                 world.next_operation += 1;
                 let operation = world.next_operation;
                 let host = rt.host;
                 world.after(delay, Event::Disk { host, operation });
                 let host = world.host(host);
-                let underway = Underway {
+                let in_flight = Underway {
                     request,
                     site,
                     breaks: host.disk.visit(site),
                     done: tx,
                 };
-                host.underway.insert(operation, underway);
+                host.underway.insert(operation, in_flight);
                 true
             });
-            if begun && let Some(result) = rx.await {
+            if submitted && let Some(result) = rx.await {
                 return result;
             }
             pending().await
@@ -390,29 +414,30 @@ impl SimRuntime {
 }
 
 impl Sim {
-    /// An operation has taken its time: it takes effect, unless a crash came before.
-    pub(crate) fn complete(&self, host: usize, operation: u64) {
+    /// Executes a disk request whose latency has passed, and sends the reply. Does nothing if a
+    /// crash has interrupted the request, and tries again later if it is stalled.
+    pub(crate) fn complete/*>complete_disk_request*/(&self, host: usize, operation: u64) {
         let completed = self.0.with(|world| {
-            let HostState { underway, disk, .. } = &world.hosts[host];
-            if underway.get(&operation)?.is_held_up(disk) {
+            let HostState { underway: in_flight, disk, .. } = &world.hosts[host];
+            if in_flight.get(&operation)?.is_held_up(disk) {
                 world.after(HELD_POLL, Event::Disk { host, operation });
                 return None;
             }
             let host = &mut world.hosts[host];
-            let underway = host.underway.remove(&operation)?;
-            let removals = underway.removals(host);
+            let in_flight = host.underway.remove(&operation)?;
+            let removals = in_flight.removals(host);
             let result = carry_out(
-                &underway.request,
-                underway.breaks,
+                &in_flight.request,
+                in_flight.breaks,
                 &mut host.disk,
                 &mut world.random,
             );
-            Some((underway, result, removals))
+            Some((in_flight, result, removals))
         });
-        if let Some((underway, result, removals)) = completed {
+        if let Some((in_flight, result, removals)) = completed {
             self.tell_removals(host, &removals);
-            // Nobody may be left to hear it.
-            let _ = underway.done.send(result);
+            // The caller may have dropped its future.
+            let _ = in_flight.done.send(result);
         }
     }
 }

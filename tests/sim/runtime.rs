@@ -1,4 +1,4 @@
-//! One core of a simulated host, behind the seam.
+//! Implements the runtime interface for one core of a simulated host.
 
 use std::future::Future;
 use std::io;
@@ -19,21 +19,24 @@ use crate::stream::{SimStream, host_address};
 use crate::time::{Sleep, Yield};
 use crate::world::Task;
 
-/// The wall clock when a simulation begins.
-const EPOCH_MS: i64 = 1_700_000_000_000;
+/// The Unix time at which every simulation begins.
+const EPOCH_MS/*>WALL_CLOCK_START_MS*/: i64 = 1_700_000_000_000;
 
-/// A core of one life of a host.
+/// The runtime backend for one core of one process on a simulated host.
 #[derive(Clone)]
 pub(crate) struct SimRuntime {
     pub(crate) sim: Sim,
+    /// The index of the host.
     pub(crate) host: usize,
     pub(crate) core: CoreId,
-    pub(crate) life: u64,
-    /// Of the core, in the world.
-    pub(crate) index: usize,
+    /// The generation of the process. The process is dead once the host's generation differs.
+    pub(crate) life/*>generation*/: u64,
+    /// The index of this core among the cores of all hosts.
+    pub(crate) index/*>core_index*/: usize,
 }
 
-/// Leads from a simulated core to its world. Both methods panic on any other [`Runtime`].
+/// Gives access to the simulation and the host behind a simulated [`Runtime`]. Both methods panic
+/// on any other runtime.
 pub trait Simulated {
     fn sim(&self) -> &Sim;
     fn host(&self) -> Host;
@@ -49,7 +52,8 @@ impl Simulated for Runtime {
     }
 }
 
-fn simulated(rt: &Runtime) -> &SimRuntime {
+/// Downcasts a runtime to its simulated backend. Panics if it has another backend.
+fn simulated/*>sim_backend*/(rt: &Runtime) -> &SimRuntime {
     rt.backend().expect("this core is simulated")
 }
 
@@ -58,67 +62,73 @@ impl SimRuntime {
         Host::new(self.sim.clone(), self.host)
     }
 
+    /// Returns whether the process still runs, and this core has not been stopped.
     pub(crate) fn is_alive(&self) -> bool {
         self.sim.0.with(|world| {
             world.host(self.host).life == self.life && !world.cores[self.index].stopped
         })
     }
 
-    /// Dropped at once if the process is gone.
+    /// Spawns a task on this core, or drops it at once if the core is no longer alive.
     pub(crate) fn spawn_task(&self, task: Task) {
         if self.is_alive() {
             self.sim.0.with(|world| world.spawn(self.index, task));
         }
     }
 
-    /// The host that has an address; None if there is none.
+    /// Returns the index of the host that owns `address`, if any. Loopback and unspecified
+    /// addresses refer to this host.
     pub(crate) fn host_of(&self, address: SocketAddr) -> Option<usize> {
         if address.ip().is_loopback() || address.ip().is_unspecified() {
             return Some(self.host);
         }
-        let hosts = self.sim.0.with(|world| world.hosts.len());
-        (0..hosts).find(|host| address.ip() == host_address(*host))
+        let host_count = self.sim.0.with(|world| world.hosts.len());
+        (0..host_count).find(|host| address.ip() == host_address(*host))
     }
 
+    /// Submits a disk request whose reply carries no data.
     #[track_caller]
-    fn done(self, request: Request) -> impl Future<Output = io::Result<()>> + 'static {
-        let asked = self.ask(request);
+    fn done/*>submit_unit*/(self, request: Request) -> impl Future<Output = io::Result<()>> + 'static {
+        let submitted = self.ask(request);
         async move {
-            asked.await.map(|reply| {
+            submitted.await.map(|reply| {
                 assert!(matches!(reply, Reply::Done));
             })
         }
     }
 
+    /// Opens a file, and takes its write lock unless `mode` is read-only.
     #[track_caller]
     fn open_file(
         self,
         path: PathBuf,
         mode: OpenMode,
     ) -> impl Future<Output = io::Result<SimFile>> + 'static {
-        let asked = self.ask(Request::Open { path, mode });
+        let submitted = self.ask(Request::Open { path, mode });
         async move {
-            let opened = asked.await?.opened();
+            let inode = submitted.await?.opened();
             let lock = match mode {
                 OpenMode::Read => None,
-                _ => Some(self.host().disk(|disk| disk.lock(opened, self.life))?),
+                _ => Some(self.host().disk(|disk| disk.lock(inode, self.life))?),
             };
-            Ok(SimFile::new(self, opened, lock))
+            Ok(SimFile::new(self, inode, lock))
         }
     }
 
-    async fn read_whole(self, path: PathBuf) -> io::Result<Vec<u8>> {
+    /// Reads a whole file into memory.
+    async fn read_whole/*>read_file*/(self, path: PathBuf) -> io::Result<Vec<u8>> {
         let file = self.clone().open_file(path, OpenMode::Read).await?;
         let bytes = file.bytes().await?.max(1);
-        let room = bytes.next_multiple_of(u64::from(file.alignment()));
-        let (result, buf) = file.read(AlignedBuf::with_capacity(room as usize), 0).await;
+        let capacity = bytes.next_multiple_of(u64::from(file.alignment()));
+        let (result, buf) = file.read(AlignedBuf::with_capacity(capacity as usize), 0).await;
         result?;
         Ok(buf.to_vec())
     }
 
-    /// The same steps as on a real machine, so that a crash between them leaves the same.
-    async fn replace(self, path: PathBuf, bytes: Vec<u8>) -> io::Result<()> {
-        let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
+    /// Replaces a file atomically: writes a temporary file, flushes it, renames it, and flushes the
+    /// directory. The real runtimes take the same steps, so a crash leaves the same states.
+    async fn replace/*>replace_file*/(self, path: PathBuf, bytes: Vec<u8>) -> io::Result<()> {
+        let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
         let mut temporary = path.clone().into_os_string();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
@@ -127,6 +137,7 @@ impl SimRuntime {
             .open_file(temporary.clone(), OpenMode::CreateNew)
             .await;
         let file = match opened {
+            // Reuse the temporary file that an interrupted attempt has left.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 let mode = OpenMode::ReadWrite;
                 let file = self.clone().open_file(temporary.clone(), mode).await?;
@@ -140,7 +151,7 @@ impl SimRuntime {
         }
         file.sync_all().await?;
         self.rename(&temporary, &path).await?;
-        self.sync_dir(&folder).await
+        self.sync_dir(&dir).await
     }
 }
 
@@ -213,8 +224,8 @@ impl RuntimeBackend for SimRuntime {
 
     #[track_caller]
     fn read_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
-        let asked = self.ask(Request::ReadDir(path.to_owned()));
-        async move { asked.await.map(Reply::entries) }
+        let submitted = self.ask(Request::ReadDir(path.to_owned()));
+        async move { submitted.await.map(Reply::entries) }
     }
 
     #[track_caller]
@@ -236,8 +247,8 @@ impl RuntimeBackend for SimRuntime {
 
     #[track_caller]
     fn space(&self, _path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
-        let asked = self.ask(Request::Space);
-        async move { asked.await.map(Reply::space) }
+        let submitted = self.ask(Request::Space);
+        async move { submitted.await.map(Reply::space) }
     }
 
     fn secret_random(&self, bytes: &mut [u8]) {
@@ -251,7 +262,7 @@ impl RuntimeBackend for SimRuntime {
         self.compute(work)
     }
 
-    /// Here and now: what takes a core's time takes none in this world.
+    /// Yields once, and then runs `work` inline. Computation takes no simulated time.
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -1,24 +1,24 @@
 //! Prints the seed of a simulation with each panic of its thread.
 //!
-//! A hook prints it before anything unwinds. So it is also seen if the process aborts: by its profile, or by a second
-//! panic in a destructor.
+//! A panic hook prints the seed before unwinding begins. It therefore also appears if the process
+//! aborts, whether because of its build profile or a second panic in a destructor.
 
 use std::cell::Cell;
 use std::panic;
 use std::sync::Once;
 
 thread_local! {
-    /// Stays after the simulation has ended, because checkers run then.
+    /// The seed of this thread's latest simulation. It stays set for the checkers that run later.
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Makes `seed` the one that this thread's panics name.
-pub(crate) fn remember(seed: u64) {
+/// Sets the seed that this thread's panics print. The first call installs the panic hook.
+pub(crate) fn remember/*>print_on_panic*/(seed: u64) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let others = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            others(info);
+            previous_hook(info);
             if let Some(seed) = SEED.get() {
                 eprintln!("the simulation has seed {seed}");
             }
@@ -34,9 +34,10 @@ mod tests {
 
     use crate::{Options, Sim};
 
+    /// The environment variable that marks the child process of the test.
     const CHILD: &str = "SEED_REPORT_CHILD";
 
-    /// A panic can't unwind out of it.
+    /// Aborts the process, because a panic can't unwind out of an `extern "C"` function.
     extern "C" fn abort_by_a_panic() {
         panic!("on purpose");
     }
@@ -52,8 +53,8 @@ mod tests {
             .env(CHILD, "1")
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&child.stderr);
-        assert!(child.status.signal().is_some(), "{said}");
-        assert!(said.contains("the simulation has seed 4711"), "{said}");
+        let stderr = String::from_utf8_lossy(&child.stderr);
+        assert!(child.status.signal().is_some(), "{stderr}");
+        assert!(stderr.contains("the simulation has seed 4711"), "{stderr}");
     }
 }

@@ -1,4 +1,4 @@
-//! Connected sockets.
+//! Connected TCP sockets of the simulator.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -11,32 +11,38 @@ use corelog_rt::Stream;
 use crate::pipe::{End, Pipe, wake};
 use crate::runtime::SimRuntime;
 
-/// What handles share; the last one closes the end.
-struct Socket {
-    end: End,
+/// The probability that a receive returns at most [`SHORT_READ_BYTES_MAX`] bytes.
+const SHORT_READ_PER_MILLE: u64 = 100;
+const SHORT_READ_BYTES_MAX: usize = 7;
+
+/// The state that the clones of a stream share. Dropping it closes the connection.
+struct Socket/*>ConnectedSocket*/ {
+    end/*>endpoint*/: End,
     peer: SocketAddr,
 }
 
+/// A simulated TCP stream. The connection closes when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct SimStream(Rc<Socket>);
 
 impl SimStream {
-    /// Both ends: of the one who connects, and of the host that listens.
+    /// Creates a connection from the host of `rt` to `address` on `host`. Returns the client's
+    /// stream and the server's stream.
     pub(crate) fn pair(rt: &SimRuntime, host: usize, address: SocketAddr) -> (Self, Self) {
-        let [near, far] = End::pair(&rt.sim, [rt.host, host]);
-        let port = rt.sim.0.with(|world| world.random.below(20_000)) as u16 + 1024;
-        let ip = if address.ip().is_loopback() {
+        let [client, server] = End::pair(&rt.sim, [rt.host, host]);
+        let client_port = rt.sim.0.with(|world| world.random.below(20_000)) as u16 + 1024;
+        let client_ip = if address.ip().is_loopback() {
             Ipv4Addr::LOCALHOST
         } else {
             host_address(rt.host)
         };
-        let socket = |end, peer| Self(Rc::new(Socket { end, peer }));
-        let far = socket(far, SocketAddr::from((ip, port)));
-        (socket(near, address), far)
+        let socket = |endpoint, peer| Self(Rc::new(Socket { end: endpoint, peer }));
+        let server = socket(server, SocketAddr::from((client_ip, client_port)));
+        (socket(client, address), server)
     }
 }
 
-/// 10.0.0.1 is the first host.
+/// Returns the IP address of the host with this index. Host 0 has 10.0.0.1.
 pub(crate) fn host_address(host: usize) -> Ipv4Addr {
     Ipv4Addr::from_bits(u32::from_be_bytes([10, 0, 0, 1]) + host as u32)
 }
@@ -56,32 +62,34 @@ impl Stream for SimStream {
         &self,
         mut buf: BytesMut,
     ) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
-        let end = self.0.end.clone();
+        let endpoint = self.0.end.clone();
         async move {
-            let room = buf.capacity() - buf.len();
-            assert!(room > 0, "a receive needs room");
-            let most = if end.sim.0.with(|world| world.random.chance(100)) {
-                room.min(7)
+            let spare_bytes = buf.capacity() - buf.len();
+            assert!(spare_bytes > 0, "the receive buffer is full");
+            let bytes_max = if endpoint.sim.0.with(|world| world.random.chance(SHORT_READ_PER_MILLE)) {
+                spare_bytes.min(SHORT_READ_BYTES_MAX)
             } else {
-                room
+                spare_bytes
             };
-            let got = poll_fn(|cx| end.into.with(|pipe| pipe.receive(cx, most))).await;
-            wake([end.into.with(Pipe::sender)]);
-            let count = got.map(|got| {
-                buf.put_slice(&got);
-                got.len()
+            let received = poll_fn(|cx| endpoint.into.with(|pipe| pipe.receive(cx, bytes_max))).await;
+            // The read may have freed buffer space for a blocked sender.
+            wake([endpoint.into.with(Pipe::sender)]);
+            let count = received.map(|received| {
+                buf.put_slice(&received);
+                received.len()
             });
             (count, buf)
         }
     }
 
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
-        // Not a handle: a send that hangs does not keep the socket open.
-        let end = self.0.end.clone();
+        // Clone the endpoint and not the stream, so that a blocked send does not keep the socket
+        // open.
+        let endpoint = self.0.end.clone();
         async move {
             for mut part in parts {
                 while !part.is_empty() {
-                    poll_fn(|cx| end.push(&mut part, cx)).await?;
+                    poll_fn(|cx| endpoint.push(&mut part, cx)).await?;
                 }
             }
             Ok(())

@@ -1,4 +1,4 @@
-//! Connections between hosts, and what may happen to them.
+//! Tests simulated TCP connections under cut links, resets, crashes and bandwidth limits.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -13,24 +13,25 @@ use crate::{Host, Options, Sim};
 const ADDRESS: &str = "10.0.0.2:9000";
 const SECOND: Duration = Duration::from_secs(1);
 
-struct Pair {
+/// Two hosts, and both ends of a connection between them.
+struct Pair/*>ConnectedHosts*/ {
     sim: Sim,
-    one: Host,
-    other: Host,
-    near: TcpStream,
-    far: TcpStream,
+    one/*>client_host*/: Host,
+    other/*>server_host*/: Host,
+    near/*>client*/: TcpStream,
+    far/*>server*/: TcpStream,
 }
 
 fn address() -> SocketAddr {
     ADDRESS.parse().unwrap()
 }
 
-/// Two hosts; the second one listens, and does so for ever.
+/// Creates a simulation with a client host and a server host. The server has [`ADDRESS`].
 fn hosts() -> (Sim, Host, Host) {
     let sim = Sim::new(7, Options::default());
-    let one = sim.add_host();
-    let other = sim.add_host();
-    (sim, one, other)
+    let client_host = sim.add_host();
+    let server_host = sim.add_host();
+    (sim, client_host, server_host)
 }
 
 async fn accept(rt: Runtime) -> TcpStream {
@@ -39,32 +40,32 @@ async fn accept(rt: Runtime) -> TcpStream {
 }
 
 fn connected() -> Pair {
-    let (sim, one, other) = hosts();
-    let rt = one.runtime(CoreId(0));
+    let (sim, client_host, server_host) = hosts();
+    let rt = client_host.runtime(CoreId(0));
     let (tx, rx) = corelog_rt::oneshot();
     rt.clone().spawn(async move {
-        // The other host does not listen yet.
-        let near = loop {
+        // Retry until the server listens.
+        let client = loop {
             match rt.connect(address()).await {
-                Ok(near) => break near,
+                Ok(client) => break client,
                 Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionRefused),
             }
         };
-        assert!(tx.send(near).is_ok());
+        assert!(tx.send(client).is_ok());
     });
-    let far = sim.block_on(&other, accept(other.runtime(CoreId(0))));
-    let near = sim.block_on(&one, rx).unwrap();
+    let server = sim.block_on(&server_host, accept(server_host.runtime(CoreId(0))));
+    let client = sim.block_on(&client_host, rx).unwrap();
     Pair {
         sim,
-        one,
-        other,
-        near,
-        far,
+        one: client_host,
+        other: server_host,
+        near: client,
+        far: server,
     }
 }
 
-/// Waits for something on a host, for so long at most.
-fn within<T: 'static>(
+/// Runs `future` on a host for at most `limit` of simulated time.
+fn within/*>run_with_timeout*/<T: 'static>(
     sim: &Sim,
     host: &Host,
     limit: Duration,
@@ -74,17 +75,18 @@ fn within<T: 'static>(
     sim.block_on(host, async move { timeout(&rt, limit, future).await })
 }
 
-async fn say(stream: &TcpStream, bytes: usize) -> Result<(), ErrorKind> {
+/// Sends `bytes` filler bytes.
+async fn say/*>send_bytes*/(stream: &TcpStream, bytes: usize) -> Result<(), ErrorKind> {
     let sent = stream.send(vec![Bytes::from(vec![7; bytes])]).await;
     sent.map_err(|error| error.kind())
 }
 
-/// Receives so many bytes; fewer if the connection ends.
-async fn hear(stream: TcpStream, bytes: usize) -> Result<usize, ErrorKind> {
+/// Receives `bytes` bytes, or fewer if the connection ends. Returns their number.
+async fn hear/*>receive_bytes*/(stream: TcpStream, bytes: usize) -> Result<usize, ErrorKind> {
     let mut buf = BytesMut::with_capacity(bytes);
     while buf.len() < bytes {
-        let (received, back) = stream.recv(buf).await;
-        buf = back;
+        let (received, filled) = stream.recv(buf).await;
+        buf = filled;
         if received.map_err(|error| error.kind())? == 0 {
             break;
         }
@@ -95,92 +97,92 @@ async fn hear(stream: TcpStream, bytes: usize) -> Result<usize, ErrorKind> {
 #[test]
 fn a_cut_delays_and_loses_nothing() {
     let pair = connected();
-    let near = pair.near.clone();
-    let far = pair.far.clone();
+    let client = pair.near.clone();
+    let server = pair.far.clone();
     pair.sim.links(|links| links.cut(0, 1));
     pair.sim
-        .block_on(&pair.one, async move { say(&near, 1000).await })
+        .block_on(&pair.one, async move { say(&client, 1000).await })
         .unwrap();
-    let early = within(&pair.sim, &pair.other, SECOND * 10, hear(far.clone(), 1000));
+    let early = within(&pair.sim, &pair.other, SECOND * 10, hear(server.clone(), 1000));
     assert!(early.is_err());
     pair.sim.links(|links| links.heal());
-    // The kernel has given up trying often.
-    let late = within(&pair.sim, &pair.other, SECOND * 20, hear(far, 1000));
+    // The retransmission backoff has grown to several seconds by now.
+    let late = within(&pair.sim, &pair.other, SECOND * 20, hear(server, 1000));
     assert_eq!(late, Ok(Ok(1000)));
 }
 
 #[test]
 fn without_acknowledgements_little_arrives() {
     let pair = connected();
-    let near = pair.near.clone();
-    let far = pair.far.clone();
+    let client = pair.near.clone();
+    let server = pair.far.clone();
     pair.sim.links(|links| links.cut(1, 0));
     pair.sim
-        .block_on(&pair.one, async move { say(&near, 200_000).await })
+        .block_on(&pair.one, async move { say(&client, 200_000).await })
         .unwrap();
     pair.sim.run_for(SECOND);
-    let some = within(&pair.sim, &pair.other, SECOND, hear(far.clone(), 10_000));
+    let some = within(&pair.sim, &pair.other, SECOND, hear(server.clone(), 10_000));
     assert_eq!(some, Ok(Ok(10_000)));
-    assert!(within(&pair.sim, &pair.other, SECOND, hear(far, 190_000)).is_err());
+    assert!(within(&pair.sim, &pair.other, SECOND, hear(server, 190_000)).is_err());
 }
 
 #[test]
 fn a_reset_is_an_error_at_both_ends() {
     let pair = connected();
-    let near = pair.near.clone();
-    let far = pair.far.clone();
+    let client = pair.near.clone();
+    let server = pair.far.clone();
     let rt = pair.one.runtime(CoreId(0));
     let (tx, rx) = corelog_rt::oneshot();
-    rt.spawn(async move { tx.send(hear(near, 1).await).unwrap() });
+    rt.spawn(async move { tx.send(hear(client, 1).await).unwrap() });
     pair.sim.run_for(SECOND);
     pair.sim.reset_streams(1, 0);
     assert_eq!(
         pair.sim.block_on(&pair.one, rx),
         Some(Err(ErrorKind::ConnectionReset))
     );
-    let said = pair
+    let sent = pair
         .sim
-        .block_on(&pair.other, async move { say(&far, 1).await });
-    assert_eq!(said, Err(ErrorKind::ConnectionReset));
+        .block_on(&pair.other, async move { say(&server, 1).await });
+    assert_eq!(sent, Err(ErrorKind::ConnectionReset));
 }
 
 #[test]
-fn a_killed_process_closes_and_a_dark_machine_does_not() {
+fn a_killed_process_closes_and_a_dark_machine_does_not/*>a_kill_closes_connections_and_a_power_loss_does_not*/() {
     let pair = connected();
-    let near = pair.near.clone();
-    let far = pair.far;
-    // The process owned it.
+    let client = pair.near.clone();
+    let server = pair.far;
+    // Move the stream into a task, so that it is dropped with the process.
     pair.other.runtime(CoreId(0)).spawn(async move {
         std::future::pending::<()>().await;
-        drop(far);
+        drop(server);
     });
     pair.sim.run_for(SECOND);
     pair.other.power_loss();
-    let hearing = within(&pair.sim, &pair.one, SECOND * 3600, hear(near.clone(), 1));
-    assert!(hearing.is_err(), "it is half open");
+    let receiving = within(&pair.sim, &pair.one, SECOND * 3600, hear(client.clone(), 1));
+    assert!(receiving.is_err(), "the connection is half open");
     let connecting = pair.one.runtime(CoreId(0)).connect(address());
     let connecting = within(&pair.sim, &pair.one, SECOND * 60, connecting);
-    assert!(connecting.is_err(), "nobody answers");
-    // The machine runs again, and knows nothing of the connection.
+    assert!(connecting.is_err(), "the host does not respond");
+    // Boot the machine again. It has lost the state of the connection.
     pair.other.runtime(CoreId(0));
-    let said = near.clone();
+    let sender = client.clone();
     pair.sim
-        .block_on(&pair.one, async move { say(&said, 1).await })
+        .block_on(&pair.one, async move { say(&sender, 1).await })
         .unwrap();
-    let heard = pair.sim.block_on(&pair.one, hear(near, 1));
-    assert_eq!(heard, Err(ErrorKind::ConnectionReset));
+    let received = pair.sim.block_on(&pair.one, hear(client, 1));
+    assert_eq!(received, Err(ErrorKind::ConnectionReset));
 
     let pair = connected();
-    let far = pair.far;
+    let server = pair.far;
     pair.other.runtime(CoreId(0)).spawn(async move {
         std::future::pending::<()>().await;
-        drop(far);
+        drop(server);
     });
     pair.sim.run_for(SECOND);
     pair.other.kill();
     let rt = pair.one.runtime(CoreId(0));
-    let heard = within(&pair.sim, &pair.one, SECOND / 200, hear(pair.near, 1));
-    assert_eq!(heard, Ok(Ok(0)));
+    let received = within(&pair.sim, &pair.one, SECOND / 200, hear(pair.near, 1));
+    assert_eq!(received, Ok(Ok(0)));
     let refused = pair.sim.block_on(&pair.one, rt.connect(address()));
     assert_eq!(
         refused.err().map(|e| e.kind()),
@@ -189,45 +191,45 @@ fn a_killed_process_closes_and_a_dark_machine_does_not() {
 }
 
 #[test]
-fn a_slow_link_keeps_its_pace() {
+fn a_slow_link_keeps_its_pace/*>a_bandwidth_limit_applies_to_one_direction*/() {
     let pair = connected();
     pair.sim.links(|links| links.slow(0, 1, 1 << 20));
-    let began = pair.sim.now();
-    let near = pair.near.clone();
-    let far = pair.far.clone();
+    let start = pair.sim.now();
+    let client = pair.near.clone();
+    let server = pair.far.clone();
     pair.one
         .runtime(CoreId(0))
-        .spawn(async move { say(&near, 2 << 20).await.unwrap() });
+        .spawn(async move { say(&client, 2 << 20).await.unwrap() });
     assert_eq!(
-        pair.sim.block_on(&pair.other, hear(far, 2 << 20)),
+        pair.sim.block_on(&pair.other, hear(server, 2 << 20)),
         Ok(2 << 20)
     );
-    let took = pair.sim.now().since(began);
-    assert!((SECOND * 2..SECOND * 21 / 10).contains(&took), "{took:?}");
-    // The way back is as fast as before.
-    let began = pair.sim.now();
-    let near = pair.near.clone();
-    let far = pair.far.clone();
+    let elapsed = pair.sim.now().since(start);
+    assert!((SECOND * 2..SECOND * 21 / 10).contains(&elapsed), "{elapsed:?}");
+    // The reverse direction is as fast as before.
+    let start = pair.sim.now();
+    let client = pair.near.clone();
+    let server = pair.far.clone();
     pair.other
         .runtime(CoreId(0))
-        .spawn(async move { say(&far, 2 << 20).await.unwrap() });
+        .spawn(async move { say(&server, 2 << 20).await.unwrap() });
     assert_eq!(
-        pair.sim.block_on(&pair.one, hear(near, 2 << 20)),
+        pair.sim.block_on(&pair.one, hear(client, 2 << 20)),
         Ok(2 << 20)
     );
-    assert!(pair.sim.now().since(began) < SECOND / 10);
+    assert!(pair.sim.now().since(start) < SECOND / 10);
 }
 
 #[test]
-fn connecting_waits_until_the_way_is_open() {
-    let (sim, one, other) = hosts();
+fn connecting_waits_until_the_way_is_open/*>connecting_waits_until_the_link_is_healed*/() {
+    let (sim, client_host, server_host) = hosts();
     sim.links(|links| links.cut(1, 0));
-    let rt = other.runtime(CoreId(0));
+    let rt = server_host.runtime(CoreId(0));
     rt.clone().spawn(async move {
         accept(rt).await;
     });
-    let rt = one.runtime(CoreId(0));
-    assert!(within(&sim, &one, SECOND * 5, rt.connect(address())).is_err());
+    let rt = client_host.runtime(CoreId(0));
+    assert!(within(&sim, &client_host, SECOND * 5, rt.connect(address())).is_err());
     let healing = sim.clone();
     rt.spawn({
         let pause = rt.sleep(SECOND * 2);
@@ -236,11 +238,11 @@ fn connecting_waits_until_the_way_is_open() {
             healing.links(|links| links.heal());
         }
     });
-    let began = sim.now();
-    assert!(sim.block_on(&one, rt.connect(address())).is_ok());
-    let took = sim.now().since(began);
+    let start = sim.now();
+    assert!(sim.block_on(&client_host, rt.connect(address())).is_ok());
+    let elapsed = sim.now().since(start);
     assert!(
-        (SECOND * 3..SECOND * 4).contains(&took),
-        "asked after 1 s and after 3 s: {took:?}"
+        (SECOND * 3..SECOND * 4).contains(&elapsed),
+        "retries come after 1 s and after 3 s: {elapsed:?}"
     );
 }

@@ -1,4 +1,4 @@
-//! Sleeping and yielding.
+//! The futures for sleeping and yielding in simulated time.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,10 +11,14 @@ use crate::executor::Sim;
 use crate::runtime::SimRuntime;
 use crate::world::{Event, EventKey};
 
-/// Leaves nothing behind when dropped.
+/// The upper bound on the random delay with which a timer fires.
+const TIMER_JITTER_NS_MAX: u64 = 20_000;
+
+/// A future that completes at a simulated deadline. Dropping it cancels its timer.
 pub(crate) struct Sleep {
     sim: Sim,
-    until: Monotonic,
+    until/*>deadline*/: Monotonic,
+    /// The scheduled wake-up, if any.
     event: Option<EventKey>,
 }
 
@@ -27,6 +31,7 @@ impl Sleep {
         }
     }
 
+    /// Removes the scheduled wake-up, if any.
     fn cancel(&mut self) {
         if let Some(key) = self.event.take() {
             drop(self.sim.0.with(|world| world.cancel(key)));
@@ -38,16 +43,17 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        // Each poll replaces the timer, so that the latest waker is used.
         self.cancel();
-        let until = self.until;
+        let deadline = self.until;
         let waker = cx.waker().clone();
         let event = self.sim.0.with(|world| {
-            if world.now >= until {
+            if world.now >= deadline {
                 return None;
             }
-            // Timers are late now and then, never early.
-            let late = Duration::from_nanos(world.random.below(20_000));
-            Some(world.at(until + late, Event::Wake(waker)))
+            // A timer may fire late, but never early.
+            let jitter = Duration::from_nanos(world.random.below(TIMER_JITTER_NS_MAX));
+            Some(world.at(deadline + jitter, Event::Wake(waker)))
         });
         self.event = event;
         match event {
@@ -63,6 +69,7 @@ impl Drop for Sleep {
     }
 }
 
+/// A future that lets all other ready tasks of its core run before it completes.
 pub(crate) struct Yield {
     rt: SimRuntime,
     yielded: bool,

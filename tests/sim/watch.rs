@@ -1,4 +1,5 @@
-//! What a checker may watch from outside: files that go, and where the simulation is.
+//! Lets checkers observe a simulation: the files that are removed, and the host that currently
+//! runs.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,26 +10,31 @@ use corelog_base::Monotonic;
 use crate::disk::{Site, StoredFile};
 use crate::executor::Sim;
 
-/// A file that a process has asked to unlink, replace or shorten. The operation may have failed or been interrupted.
-pub struct Removal {
-    /// As it was before.
+/// An attempt of a process to unlink, replace or truncate a file. The operation may have failed or
+/// been interrupted.
+pub struct Removal/*>FileRemoval*/ {
+    /// The file as it was before the operation.
     pub file: StoredFile,
+    /// The source line that issued the operation.
     pub site: Site,
 }
 
-pub(crate) type Watcher = Rc<dyn Fn(&Removal)>;
+/// A callback for each file that may have been unlinked, replaced or truncated.
+pub(crate) type Watcher/*>RemovalWatcher*/ = Rc<dyn Fn(&Removal)>;
 
-/// The time and the host of the task that was polled last, for log lines. Clones share it.
+/// Tracks the simulated time and the host of the most recent task poll, for log lines. Clones share
+/// the state.
 #[derive(Clone, Default)]
-pub struct Whereabouts(Arc<[AtomicU64; 2]>);
+pub struct Whereabouts/*>PollTracker*/(Arc<[AtomicU64; 2]>);
 
 impl Whereabouts {
-    /// The time, and the index of the host.
+    /// Returns the time and the host index of the most recent poll.
     pub fn get(&self) -> (Monotonic, u64) {
         let [now, host] = self.0.each_ref().map(|word| word.load(Ordering::Relaxed));
         (Monotonic(now), host)
     }
 
+    /// Records that a task of `host` is polled at `now`.
     pub(crate) fn set(&self, now: Monotonic, host: usize) {
         self.0[0].store(now.0, Ordering::Relaxed);
         self.0[1].store(host as u64, Ordering::Relaxed);
@@ -36,8 +42,9 @@ impl Whereabouts {
 }
 
 impl Sim {
-    /// The caller must not have borrowed the world, because the watcher looks at it.
-    pub(crate) fn tell_removals(&self, host: usize, removals: &[Removal]) {
+    /// Passes each removal to the host's watcher. The caller must not hold a borrow of the world,
+    /// because the watcher accesses it.
+    pub(crate) fn tell_removals/*>report_removals*/(&self, host: usize, removals: &[Removal]) {
         for removal in removals {
             if let Some(watcher) = self.0.with(|world| world.host(host).watcher.clone()) {
                 watcher(removal);
@@ -56,14 +63,14 @@ mod tests {
     use crate::{Options, Sim};
 
     #[test]
-    fn a_watcher_sees_the_bytes_that_go_and_a_snapshot_brings_them_back() {
+    fn a_watcher_sees_the_bytes_that_go_and_a_snapshot_brings_them_back/*>a_watcher_sees_removed_files_and_a_snapshot_restores_them*/() {
         let sim = Sim::new(1, Options::default());
         let host = sim.add_host();
-        let seen = Shared::new(Vec::new());
-        let told = seen.clone();
+        let removed = Shared::new(Vec::new());
+        let recorder = removed.clone();
         host.watch_removals(move |removal| {
-            let first = removal.file.pages().next().map(|page| page[0]);
-            told.with(|told| told.extend(first));
+            let first_byte = removal.file.pages().next().map(|page| page[0]);
+            recorder.with(|recorder| recorder.extend(first_byte));
         });
         let rt = host.runtime(CoreId(0));
         let machine = host.clone();
@@ -80,13 +87,13 @@ mod tests {
             rt.remove_dir_all(Path::new("/d/e")).await.unwrap();
             snapshot
         });
-        assert_eq!(seen.with(|seen| seen.clone()), [1, 2, 3, 4]);
+        assert_eq!(removed.with(|removed| removed.clone()), [1, 2, 3, 4]);
         host.disk(|disk| disk.restore(&snapshot));
         host.disk(|disk| disk.delete(Path::new("/d/a"))).unwrap();
         host.power_loss();
         let read = |path| host.disk(|disk| disk.peek(Path::new(path)));
-        let found = ["/d/a", "/d/b", "/d/e/f"].map(read);
-        assert_eq!(found, [None, Some(vec![2]), Some(vec![4])]);
+        let contents = ["/d/a", "/d/b", "/d/e/f"].map(read);
+        assert_eq!(contents, [None, Some(vec![2]), Some(vec![4])]);
         sim.shut_down();
     }
 }

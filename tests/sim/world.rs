@@ -1,4 +1,5 @@
-//! Everything that one simulation is: the clock, what will happen, who is ready to run.
+//! The state and the scheduler of a simulation: its clock, its event queue, and the tasks that are
+//! ready to run.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -19,14 +20,21 @@ use crate::request::Underway;
 use crate::watch::{Watcher, Whereabouts};
 use corelog_rt::Shared;
 
-/// What a simulation is told beside its seed.
+/// The probability that a latency is an outlier.
+const OUTLIER_PER_MILLE: u64 = 10;
+/// An outlier adds up to this multiple of the normal maximum to a latency.
+const OUTLIER_FACTOR: u64 = 20;
+/// Listeners that bind to port 0 get the ports above this one.
+const EPHEMERAL_PORT_BASE: u16 = 40_000;
+
+/// The limits and the scheduling noise of a simulation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Options {
-    /// A simulation that runs longer, in simulated time, has hung: it panics.
+pub struct Options/*>SimOptions*/ {
+    /// The simulated time after which a simulation counts as hung, and panics.
     pub time_max: Duration,
-    /// As above, in polls of tasks and events.
+    /// The number of task polls and events after which a simulation counts as hung, and panics.
     pub steps_max: u64,
-    /// How often a core stands still for up to 1 ms, in a million polls.
+    /// How often a core stalls for up to 1 ms, per million polls.
     pub stalls_ppm: u32,
 }
 
@@ -40,40 +48,50 @@ impl Default for Options {
     }
 }
 
-pub(crate) type Task = Pin<Box<dyn Future<Output = ()>>>;
-/// When, and the order among those at the same time.
+/// The boxed future of a spawned task.
+pub(crate) type Task/*>TaskFuture*/ = Pin<Box<dyn Future<Output = ()>>>;
+/// The position of an event in the queue: its due time, and a sequence number that breaks ties.
 pub(crate) type EventKey = (Monotonic, u64);
 
-pub(crate) enum Event {
+/// An action that is scheduled for a point in simulated time.
+pub(crate) enum Event/*>ScheduledEvent*/ {
+    /// Wakes a sleeping task.
     Wake(Waker),
+    /// Runs a callback, while the world is not borrowed.
     Call(Box<dyn FnOnce(&Sim)>),
-    /// A disk operation of a host completes.
+    /// Completes a disk operation of a host.
     Disk {
         host: usize,
         operation: u64,
     },
-    /// A core that stood still goes on.
+    /// Marks the end of a core's stall. Its only effect is that the clock advances to that time.
     Resume,
 }
 
-/// A task that is not being polled has its future here.
+/// The scheduler's entry for a spawned task.
 pub(crate) struct TaskCell {
+    /// The index of the task's core in [`World::cores`].
     pub(crate) core: usize,
+    /// The task's future, or `None` while it is being polled.
     pub(crate) future: Option<Task>,
     pub(crate) waker: Arc<TaskWaker>,
 }
 
-/// Tasks that were woken, in order. Wakers may be called anywhere, also by what lives in `flume`.
-pub(crate) type Woken = Arc<Mutex<Vec<u64>>>;
+/// The ids of the woken tasks, in order. It has its own lock because wakers may be called from
+/// anywhere, including from inside `flume`.
+pub(crate) type Woken/*>WakeQueue*/ = Arc<Mutex<Vec<u64>>>;
 
+/// A waker that appends the id of its task to the wake queue.
 pub(crate) struct TaskWaker {
-    task: u64,
+    task/*>task_id*/: u64,
+    /// Whether the task has been woken since its last poll, so that it is queued only once.
     queued: AtomicBool,
     woken: Woken,
 }
 
 impl TaskWaker {
-    pub(crate) fn will_run(&self) {
+    /// Allows the task to be queued again. Called just before each poll.
+    pub(crate) fn will_run/*>clear_queued*/(&self) {
         self.queued.store(false, Ordering::Relaxed);
     }
 }
@@ -91,78 +109,99 @@ impl Wake for TaskWaker {
     }
 }
 
-/// A core runs its ready tasks in rounds, in random order: each once, then those that were woken
-/// meanwhile. A task that yields skips a round, so that every other one that is ready runs first.
+/// The run queues of one simulated core.
+///
+/// A core polls its ready tasks in rounds: each once in random order, and then those that were
+/// woken meanwhile. A task that yields skips a round, so that all other ready tasks run first.
 #[derive(Default)]
-pub(crate) struct Core {
+pub(crate) struct Core/*>SimCore*/ {
     pub(crate) host: usize,
     pub(crate) id: CoreId,
-    pub(crate) life: u64,
+    /// The generation of the process that this core belongs to.
+    pub(crate) life/*>generation*/: u64,
+    /// Whether the core was shut down, and accepts no more tasks.
     pub(crate) stopped: bool,
-    round: Vec<u64>,
-    next: Vec<u64>,
+    /// The ids of the tasks that remain to be polled in this round.
+    round/*>current_round*/: Vec<u64>,
+    /// The ids of the tasks that were woken during this round.
+    next/*>next_round*/: Vec<u64>,
+    /// The tasks that have yielded in this round.
     pub(crate) yields: Vec<Waker>,
+    /// The tasks that yielded in the previous round. They are woken when the next round begins.
     yields_due: Vec<Waker>,
     stalled_until: Monotonic,
 }
 
 impl Core {
+    /// Returns whether the core has tasks to run, and is not stalled.
     fn is_ready(&self, now: Monotonic) -> bool {
         let tasks = self.round.len() + self.next.len();
         let yields = self.yields.len() + self.yields_due.len();
-        let work = tasks + yields > 0;
-        work && self.stalled_until <= now
+        let has_work = tasks + yields > 0;
+        has_work && self.stalled_until <= now
     }
 }
 
+/// The state of one simulated machine.
 pub(crate) struct HostState {
-    pub(crate) life: u64,
-    /// How often it has lost its power.
-    pub(crate) boot: u64,
+    /// The generation of the current process. Each kill or power loss increments it.
+    pub(crate) life/*>generation*/: u64,
+    /// The number of power losses so far.
+    pub(crate) boot/*>power_losses*/: u64,
     pub(crate) disk: Disk,
-    /// Disk operations in flight, by number.
-    pub(crate) underway: BTreeMap<u64, Underway>,
+    /// The disk operations in flight, by id.
+    pub(crate) underway/*>in_flight*/: BTreeMap<u64, Underway>,
     pub(crate) wall_skew_ms: i64,
-    pub(crate) descriptors_gone: bool,
-    /// Its last process ended with the machine's power.
-    pub(crate) dark: bool,
+    /// Whether connect, listen and accept fail with EMFILE.
+    pub(crate) descriptors_gone/*>descriptors_exhausted*/: bool,
+    /// Whether the previous process ended in a power loss.
+    pub(crate) dark/*>lost_power*/: bool,
+    /// The backlogs of the listening sockets, by port.
     pub(crate) listeners: BTreeMap<u16, Vec<Shared<Backlog>>>,
-    pub(crate) next_port: u16,
-    pub(crate) watcher: Option<Watcher>,
-    pub(crate) on_panic: Option<PanicWatcher>,
+    /// The port most recently assigned to a listener that bound to port 0.
+    pub(crate) next_port/*>last_ephemeral_port*/: u16,
+    pub(crate) watcher/*>removal_watcher*/: Option<Watcher>,
+    pub(crate) on_panic/*>panic_watcher*/: Option<PanicWatcher>,
 }
 
+/// The entire mutable state of one simulation: clock, events, tasks, hosts and network.
 pub(crate) struct World {
     pub(crate) options: Options,
     pub(crate) random: Random,
     pub(crate) now: Monotonic,
+    /// The number of scheduler steps so far.
     pub(crate) steps: u64,
+    /// The running hash that [`Sim::trace_hash`] returns.
     pub(crate) hash: u64,
     events: BTreeMap<EventKey, Event>,
-    next_event: u64,
+    next_event/*>last_event_id*/: u64,
     pub(crate) tasks: BTreeMap<u64, TaskCell>,
-    next_task: u64,
+    next_task/*>next_task_id*/: u64,
+    /// The cores of all hosts, including those of dead processes.
     pub(crate) cores: Vec<Core>,
-    /// Those cores whose process lives.
-    running: Vec<usize>,
+    /// The indexes of the cores whose process is alive.
+    running/*>running_cores*/: Vec<usize>,
     pub(crate) hosts: Vec<HostState>,
     pub(crate) links: Links,
-    pub(crate) names: NameServer,
-    pub(crate) next_operation: u64,
-    pub(crate) whereabouts: Whereabouts,
+    pub(crate) names/*>name_server*/: NameServer,
+    /// The id most recently assigned to a disk operation or a listening socket.
+    pub(crate) next_operation/*>last_io_id*/: u64,
+    pub(crate) whereabouts/*>poll_tracker*/: Whereabouts,
     woken: Woken,
 }
 
-/// What happens next.
-pub(crate) enum Next {
+/// The step that the scheduler has chosen to run next.
+pub(crate) enum Next/*>NextStep*/ {
+    /// Poll this task.
     Poll {
         task: u64,
         future: Task,
         waker: Arc<TaskWaker>,
     },
+    /// Execute this event, which is due.
     Fire(Event),
-    /// Nothing ever will, unless somebody outside does something.
-    Nothing,
+    /// No task is ready and no event is scheduled. Only the test itself can cause further progress.
+    Nothing/*>Idle*/,
 }
 
 impl World {
@@ -190,10 +229,12 @@ impl World {
 
     /// Mixes a number into the trace hash.
     pub(crate) fn trace(&mut self, number: u64) {
+        // The multiplier is 2^64 divided by the golden ratio, as in Fibonacci hashing.
         let mixed = (self.hash ^ number).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         self.hash = mixed ^ (mixed >> 29);
     }
 
+    /// Adds a host with an empty disk, and returns its index.
     pub(crate) fn add_host(&mut self) -> usize {
         self.hosts.push(HostState {
             life: 0,
@@ -204,7 +245,7 @@ impl World {
             descriptors_gone: false,
             dark: false,
             listeners: BTreeMap::new(),
-            next_port: 40_000,
+            next_port: EPHEMERAL_PORT_BASE,
             watcher: None,
             on_panic: None,
         });
@@ -215,45 +256,49 @@ impl World {
         &mut self.hosts[host]
     }
 
-    pub(crate) fn after(&mut self, delay: Duration, event: Event) -> EventKey {
+    /// Schedules `event` to fire after `delay`. Returns the key with which it can be cancelled.
+    pub(crate) fn after/*>schedule_after*/(&mut self, delay: Duration, event: Event) -> EventKey {
         self.next_event += 1;
         let key = (self.now + delay, self.next_event);
         self.events.insert(key, event);
         key
     }
 
-    pub(crate) fn at(&mut self, when: Monotonic, event: Event) -> EventKey {
+    /// Schedules `event` to fire at `when`. Returns the key with which it can be cancelled.
+    pub(crate) fn at/*>schedule_at*/(&mut self, when: Monotonic, event: Event) -> EventKey {
         self.after(when.since(self.now), event)
     }
 
-    /// The event, if it has not happened; the caller drops it outside.
+    /// Removes and returns an event, unless it has fired. The caller drops it after releasing the
+    /// world.
     pub(crate) fn cancel(&mut self, key: EventKey) -> Option<Event> {
         self.events.remove(&key)
     }
 
-    /// A random time, mostly near the least, now and then 20 times the most.
-    pub(crate) fn latency(&mut self, least_us: u64, most_us: u64) -> Duration {
-        let spread = most_us - least_us + 1;
-        let mut us = least_us + self.random.below(spread).min(self.random.below(spread));
-        if self.random.chance(10) {
-            us += self.random.below(20 * most_us);
+    /// Draws a random latency between the bounds, biased toward the minimum. One draw in a hundred
+    /// adds up to 20 times the maximum.
+    pub(crate) fn latency(&mut self, us_min: u64, us_max: u64) -> Duration {
+        let spread = us_max - us_min + 1;
+        let mut micros = us_min + self.random.below(spread).min(self.random.below(spread));
+        if self.random.chance(OUTLIER_PER_MILLE) {
+            micros += self.random.below(OUTLIER_FACTOR * us_max);
         }
-        Duration::from_nanos(us * 1000 + self.random.below(1000))
+        Duration::from_nanos(micros * 1000 + self.random.below(1000))
     }
 
-    /// The number of a core's present life, made at the first use.
-    pub(crate) fn core(&mut self, host: usize, id: CoreId) -> usize {
-        let life = self.hosts[host].life;
+    /// Returns the index of a core of the host's current process. The core is created on first use.
+    pub(crate) fn core/*>core_index*/(&mut self, host: usize, id: CoreId) -> usize {
+        let generation = self.hosts[host].life;
         let mut running = self.running.iter().copied();
-        let found = running.find(|core| {
+        let existing = running.find(|core| {
             let core = &self.cores[*core];
-            core.host == host && core.id == id && core.life == life
+            core.host == host && core.id == id && core.life == generation
         });
-        found.unwrap_or_else(|| {
+        existing.unwrap_or_else(|| {
             self.cores.push(Core {
                 host,
                 id,
-                life,
+                life: generation,
                 ..Core::default()
             });
             self.running.push(self.cores.len() - 1);
@@ -261,6 +306,7 @@ impl World {
         })
     }
 
+    /// Adds a task to the core with this index, and queues its first poll.
     pub(crate) fn spawn(&mut self, core: usize, future: Task) {
         let task = self.next_task;
         self.next_task += 1;
@@ -278,31 +324,33 @@ impl World {
         self.tasks.insert(task, cell);
     }
 
-    /// The tasks of a core, taken out; the caller drops them outside.
+    /// Removes and returns the tasks of a core. The caller drops them after releasing the world.
     pub(crate) fn take_tasks(&mut self, core: usize) -> Vec<TaskCell> {
-        let mine = self.tasks.iter().filter(|(_, cell)| cell.core == core);
-        let gone: Vec<u64> = mine.map(|(task, _)| *task).collect();
+        let on_core = self.tasks.iter().filter(|(_, cell)| cell.core == core);
+        let task_ids: Vec<u64> = on_core.map(|(task, _)| *task).collect();
 
-        let cells = gone.iter().filter_map(|task| self.tasks.remove(task));
+        let cells = task_ids.iter().filter_map(|task| self.tasks.remove(task));
         cells.collect()
     }
 
+    /// Stops scheduling the cores of a host, and removes and returns their tasks.
     pub(crate) fn take_host_tasks(&mut self, host: usize) -> Vec<TaskCell> {
-        let is_mine = |core: &usize| self.cores[*core].host == host;
-        let mine: Vec<usize> = self.running.iter().copied().filter(is_mine).collect();
-        self.running.retain(|core| !mine.contains(core));
-        let cells = mine.iter().flat_map(|core| self.take_tasks(*core));
+        let is_on_host = |core: &usize| self.cores[*core].host == host;
+        let host_cores: Vec<usize> = self.running.iter().copied().filter(is_on_host).collect();
+        self.running.retain(|core| !host_cores.contains(core));
+        let cells = host_cores.iter().flat_map(|core| self.take_tasks(*core));
         cells.collect()
     }
 
-    /// What would happen, and the disks with what is underway on them; the caller drops it outside.
-    pub(crate) fn take_rest(&mut self) -> impl Sized + use<> {
+    /// Removes and returns all events, disks, disk operations and watchers. The caller drops them
+    /// after releasing the world.
+    pub(crate) fn take_rest/*>take_events_and_disks*/(&mut self) -> impl Sized + use<> {
         let events = std::mem::take(&mut self.events);
         let disks = self.hosts.iter_mut().map(|host| {
-            let underway = std::mem::take(&mut host.underway);
+            let in_flight = std::mem::take(&mut host.underway);
             (
                 std::mem::take(&mut host.disk),
-                underway,
+                in_flight,
                 host.watcher.take(),
                 host.on_panic.take(),
             )
@@ -310,15 +358,17 @@ impl World {
         (events, disks.collect::<Vec<_>>())
     }
 
+    /// Stalls all cores of a host for `duration`.
     pub(crate) fn pause(&mut self, host: usize, duration: Duration) {
         let until = self.now + duration;
-        for core in self.cores.iter_mut().filter(|c| c.host == host) {
+        for core in self.cores.iter_mut().filter(|core| core.host == host) {
             core.stalled_until = core.stalled_until.max(until);
         }
         self.at(until, Event::Resume);
     }
 
-    /// For longer than the stalls that any core has now and then.
+    /// Returns whether a core of the host remains stalled for more than 1 ms, which excludes the
+    /// random stalls of every core.
     pub(crate) fn is_paused(&self, host: usize) -> bool {
         let soon = self.now + Duration::from_millis(1);
         self.cores
@@ -326,7 +376,8 @@ impl World {
             .any(|core| core.host == host && core.stalled_until > soon)
     }
 
-    fn sort_woken(&mut self) {
+    /// Moves each woken task from the wake queue into the next round of its core.
+    fn sort_woken/*>enqueue_woken*/(&mut self) {
         let mut woken = self.woken.lock().unwrap_or_else(PoisonError::into_inner);
         for task in woken.drain(..) {
             if let Some(cell) = self.tasks.get(&task) {
@@ -335,7 +386,9 @@ impl World {
         }
     }
 
-    pub(crate) fn next(&mut self) -> Next {
+    /// Chooses the next step: a due event, or else a task of a random ready core. If there is
+    /// neither, advances the clock to the next event.
+    pub(crate) fn next/*>next_step*/(&mut self) -> Next {
         loop {
             self.sort_woken();
             self.steps += 1;
@@ -349,48 +402,51 @@ impl World {
                 return Next::Fire(event);
             }
             let ready = |core: &&usize| self.cores[**core].is_ready(self.now);
-            let count = self.running.iter().filter(ready).count();
-            if count == 0 {
+            let ready_count = self.running.iter().filter(ready).count();
+            if ready_count == 0 {
                 let Some((key, _)) = self.events.first_key_value() else {
                     return Next::Nothing;
                 };
                 self.now = key.0;
                 continue;
             }
-            let pick = self.random.below(count as u64) as usize;
-            let found = self.running.iter().filter(ready).nth(pick).copied();
-            if let Some(next) = found.and_then(|core| self.run(core)) {
+            let pick = self.random.below(ready_count as u64) as usize;
+            let chosen = self.running.iter().filter(ready).nth(pick).copied();
+            if let Some(next) = chosen.and_then(|core| self.run(core)) {
                 return next;
             }
         }
     }
 
-    /// The next task of a core; None if there was none in this round after all.
-    fn run(&mut self, at: usize) -> Option<Next> {
+    /// Takes the next task to poll on a core, and starts a new round if necessary. Returns `None`
+    /// if the core stalls instead, or no live task is next in this round.
+    fn run/*>take_next_task*/(&mut self, core_index: usize) -> Option<Next> {
+        // Each poll takes between 100 ns and 1 µs of simulated time.
         self.now = Monotonic(self.now.0 + 100 + self.random.below(900));
         if self.random.below(1_000_000) < u64::from(self.options.stalls_ppm) {
             let until = self.now + Duration::from_micros(self.random.below(1000));
-            self.cores[at].stalled_until = until;
+            self.cores[core_index].stalled_until = until;
             self.at(until, Event::Resume);
             return None;
         }
-        let core = &mut self.cores[at];
+        let core = &mut self.cores[core_index];
         if core.round.is_empty() {
             for waker in core.yields_due.drain(..) {
                 waker.wake();
             }
             core.yields_due = std::mem::take(&mut core.yields);
             core.round = std::mem::take(&mut core.next);
-            for place in (1..core.round.len()).rev() {
-                let other = self.random.below(place as u64 + 1) as usize;
-                core.round.swap(place, other);
+            // Fisher-Yates shuffle.
+            for index in (1..core.round.len()).rev() {
+                let other = self.random.below(index as u64 + 1) as usize;
+                core.round.swap(index, other);
             }
         }
         let task = core.round.pop()?;
         let cell = self.tasks.get_mut(&task)?;
         let future = cell.future.take()?;
         let waker = Arc::clone(&cell.waker);
-        self.whereabouts.set(self.now, self.cores[at].host);
+        self.whereabouts.set(self.now, self.cores[core_index].host);
         self.trace(task ^ self.now.0.rotate_left(20));
         Some(Next::Poll {
             task,
@@ -399,10 +455,10 @@ impl World {
         })
     }
 
-    /// Stops a simulation that does not end.
-    pub(crate) fn assert_alive(&self) {
-        let ran = Duration::from_nanos(self.now.0);
-        assert!(ran < self.options.time_max, "still running after {ran:?}");
+    /// Panics if the simulation has exceeded its limit of time or steps.
+    pub(crate) fn assert_alive/*>assert_within_limits*/(&self) {
+        let elapsed = Duration::from_nanos(self.now.0);
+        assert!(elapsed < self.options.time_max, "still running after {elapsed:?}");
         let steps = self.steps;
         assert!(
             steps < self.options.steps_max,
@@ -411,7 +467,9 @@ impl World {
     }
 }
 
+/// A callback that receives the message of a task's panic. It returns true if it has handled the
+/// panic by killing the process.
 pub(crate) type PanicWatcher = std::rc::Rc<dyn Fn(&str) -> bool>;
 
-/// Parts that wait in order; kept here so that streams and backlogs share one bound.
+/// The FIFO queue of pipes and backlogs.
 pub(crate) type Queue<T> = VecDeque<T>;

@@ -16,28 +16,35 @@ use crate::client_process::ClientProcess;
 use crate::commands::REQUEST_TIMEOUT;
 use crate::sockets::Dialer;
 
-/// A change that may be repeated: it also succeeds if it has been made before.
+/// An idempotent administrative change to a cluster: it also succeeds if it was already made.
 #[derive(Clone, Debug)]
-pub enum AdminRequest {
+pub enum AdminRequest/*>AdminChange*/ {
     CreateTopic(NewTopic),
     DeleteTopic(&'static str),
+    /// Raises the number of partitions of a topic.
     SetPartitionCount(&'static str, i32),
-    Alter(&'static str, ConfigChange),
+    Alter/*>AlterTopicConfig*/(&'static str, ConfigChange),
+    /// Deletes the records of a partition below the offset.
     DeleteRecords(TopicPartition, Offset),
-    Commit(&'static str, TopicPartition, Commit),
+    /// Commits an offset for the named consumer group.
+    Commit/*>CommitOffset*/(&'static str, TopicPartition, Commit),
+    /// Deletes the committed offset of the named consumer group.
     DeleteOffset(&'static str, TopicPartition),
     DeleteGroup(&'static str),
 }
 
-/// The client. It tries each call once, and connects again after an error.
-pub struct Admin {
+/// An administrative client of a simulated cluster. It tries each call once, and reconnects after
+/// an error.
+pub struct Admin/*>SimAdminClient*/ {
     process: ClientProcess,
     dialer: Dialer,
     bootstrap: Vec<SocketAddr>,
+    /// The connected client. `None` before the first call, and after a failed or cancelled one.
     client: Option<Client>,
 }
 
 impl Admin {
+    /// Creates a client on the host of `rt`. It connects at its first call.
     pub fn new(rt: &Runtime, bootstrap: Vec<SocketAddr>) -> Self {
         let (process, dialer) = ClientProcess::new(rt);
         Self {
@@ -48,19 +55,21 @@ impl Admin {
         }
     }
 
+    /// Applies a change to the cluster.
     pub fn send(&mut self, request: AdminRequest) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.call(async |client| send(client, request).await))
     }
 
-    /// Reads all topics, and the offsets of these groups.
-    pub fn view(
+    /// Reads all topics with their records, and the committed offsets of `groups`.
+    pub fn view/*>read_cluster*/(
         &mut self,
         groups: &'static [&'static str],
     ) -> BoxFuture<'_, Result<ClusterView, Error>> {
         Box::pin(self.call(async |client| ClusterView::read(client, groups).await))
     }
 
-    async fn call<T>(
+    /// Runs `call` with a connected client, and keeps the client for the next call if it succeeds.
+    async fn call/*>with_client*/<T>(
         &mut self,
         call: impl AsyncFnOnce(&Client) -> Result<T, Error>,
     ) -> Result<T, Error> {
@@ -70,10 +79,11 @@ impl Admin {
             retry_for: Duration::ZERO,
             ..Options::default()
         };
-        let calling = pin!(async {
+        let future = pin!(async {
             let client = match self.client.take() {
                 Some(client) => client,
                 None => {
+                    // Start with another bootstrap server each time.
                     self.bootstrap.rotate_left(1);
                     self.dialer.client(&self.bootstrap, options).await?
                 }
@@ -82,11 +92,12 @@ impl Admin {
             self.client = Some(client);
             Ok(output)
         });
-        self.process.run(calling).await
+        self.process.run(future).await
     }
 }
 
-async fn send(client: &Client, request: AdminRequest) -> Result<(), Error> {
+/// Sends the request for a change. Ignores the error that means that the change was already made.
+async fn send/*>apply_change*/(client: &Client, request: AdminRequest) -> Result<(), Error> {
     match request {
         AdminRequest::CreateTopic(topic) => {
             let created = client.create_topics(&[topic], false).await;
@@ -107,14 +118,14 @@ async fn send(client: &Client, request: AdminRequest) -> Result<(), Error> {
             let resource = ConfigResource::Topic(topic.into());
             client.alter_configs(&resource, &[change], false).await
         }
-        AdminRequest::DeleteRecords(at, before) => {
-            only(client.delete_records(vec![(at, Some(before))]).await)
+        AdminRequest::DeleteRecords(partition, before) => {
+            only(client.delete_records(vec![(partition, Some(before))]).await)
         }
-        AdminRequest::Commit(group, at, commit) => {
-            only(client.commit(group, None, vec![(at, commit)]).await?)
+        AdminRequest::Commit(group, partition, commit) => {
+            only(client.commit(group, None, vec![(partition, commit)]).await?)
         }
-        AdminRequest::DeleteOffset(group, at) => {
-            let deleted = client.delete_offsets(group, vec![at]).await;
+        AdminRequest::DeleteOffset(group, partition) => {
+            let deleted = client.delete_offsets(group, vec![partition]).await;
             ignoring(ErrorCode::GROUP_ID_NOT_FOUND, deleted.and_then(only))
         }
         AdminRequest::DeleteGroup(group) => ignoring(
@@ -124,12 +135,13 @@ async fn send(client: &Client, request: AdminRequest) -> Result<(), Error> {
     }
 }
 
-/// The outcome of a request for one item.
-fn only<K, T>(mut outcomes: Vec<(K, Result<T, Error>)>) -> Result<(), Error> {
+/// Extracts the outcome of a batch request that had exactly one item.
+fn only/*>single_outcome*/<K, T>(mut outcomes: Vec<(K, Result<T, Error>)>) -> Result<(), Error> {
     outcomes.remove(0).1.map(drop)
 }
 
-fn ignoring(code: ErrorCode, outcome: Result<(), Error>) -> Result<(), Error> {
+/// Treats an error with `code` as success.
+fn ignoring/*>ignore_code*/(code: ErrorCode, outcome: Result<(), Error>) -> Result<(), Error> {
     match outcome {
         Err(error) if error.code() == Some(code) => Ok(()),
         outcome => outcome,

@@ -1,4 +1,4 @@
-//! The requests of simulated clients, at the versions of Kafka's Java client.
+//! The Kafka requests of simulated clients, in the API versions that Kafka's Java client uses.
 
 mod shares;
 mod transactions;
@@ -13,30 +13,35 @@ use corelog_wire::kafka::{self as wire, Array, ErrorCode, LeaderIdAndEpoch, Node
 use crate::messages::{Acks, Fetch, FetchPart, Fetched, Leader, Metadata};
 use crate::{Call, Connection, Partition, Produce, Refusal};
 
-/// The last version of Produce for clients that name their partitions to the transaction coordinator themselves.
-const PRODUCE_CLASSIC: i16 = 11;
-const PRODUCE: i16 = 13;
-const FETCH: i16 = 17;
-const METADATA: i16 = 13;
-const LIST_OFFSETS: i16 = 9;
-const DELETE_RECORDS: i16 = 2;
-const INIT_PRODUCER_ID: i16 = 5;
-const FIND_COORDINATOR: i16 = 4;
-const OFFSET_COMMIT: i16 = 9;
-const OFFSET_FETCH: i16 = 9;
+/// The last version of Produce for clients that add partitions to their transactions explicitly.
+const PRODUCE_CLASSIC/*>PRODUCE_CLASSIC_VERSION*/: i16 = 11;
+const PRODUCE/*>PRODUCE_VERSION*/: i16 = 13;
+const FETCH/*>FETCH_VERSION*/: i16 = 17;
+const METADATA/*>METADATA_VERSION*/: i16 = 13;
+const LIST_OFFSETS/*>LIST_OFFSETS_VERSION*/: i16 = 9;
+const DELETE_RECORDS/*>DELETE_RECORDS_VERSION*/: i16 = 2;
+const INIT_PRODUCER_ID/*>INIT_PRODUCER_ID_VERSION*/: i16 = 5;
+const FIND_COORDINATOR/*>FIND_COORDINATOR_VERSION*/: i16 = 4;
+const OFFSET_COMMIT/*>OFFSET_COMMIT_VERSION*/: i16 = 9;
+const OFFSET_FETCH/*>OFFSET_FETCH_VERSION*/: i16 = 9;
 
-/// The timestamp that asks for the log start.
-const EARLIEST: i64 = -2;
-/// The timestamp that asks for the high watermark.
-const LATEST: i64 = -1;
+/// The ListOffsets timestamp that requests the log start offset.
+const EARLIEST/*>EARLIEST_TIMESTAMP*/: i64 = -2;
+/// The ListOffsets timestamp that requests the high watermark.
+const LATEST/*>LATEST_TIMESTAMP*/: i64 = -1;
 
-const GROUP_KEY: i8 = 0;
-const TRANSACTION_KEY: i8 = 1;
+/// The FindCoordinator key type of a group id.
+const GROUP_KEY/*>GROUP_KEY_TYPE*/: i8 = 0;
+/// The FindCoordinator key type of a transactional id.
+const TRANSACTION_KEY/*>TRANSACTION_KEY_TYPE*/: i8 = 1;
 
+/// The `expect` message for decoding a response.
 const WELL_FORMED: &str = "the broker's response is well-formed";
-const ANSWERED: &str = "the response has all that was asked";
+/// The `expect` message for looking up a requested item in a response.
+const ANSWERED/*>HAS_ALL_ITEMS*/: &str = "the response covers every requested item";
 
 impl Connection {
+    /// Requests the addresses of all brokers, and the leader of `partition`.
     pub fn metadata(&self, partition: Partition) -> Call<Metadata> {
         let topic = wire::MetadataRequestTopic {
             name: Some(partition.name),
@@ -50,23 +55,23 @@ impl Connection {
         self.call(METADATA, &request, move |body| {
             let response = wire::MetadataResponse::decode(METADATA, body).expect(WELL_FORMED);
             let brokers = response.brokers.iter();
-            let brokers = brokers.map(|b| (NodeId(b.node_id), address(b.host, b.port)));
-            let found = response.topics.first().and_then(|topic| {
-                let mut all = topic.partitions.iter();
-                all.find(|found| found.partition_index == partition.index)
+            let brokers = brokers.map(|broker| (NodeId(broker.node_id), address(broker.host, broker.port)));
+            let entry = response.topics.first().and_then(|topic| {
+                let mut partitions = topic.partitions.iter();
+                partitions.find(|entry| entry.partition_index == partition.index)
             });
             Metadata {
                 code: response.error_code,
                 brokers: brokers.collect(),
-                leader: found.and_then(|found| leader(found.leader_id, found.leader_epoch)),
+                leader: entry.and_then(|entry| leader(entry.leader_id, entry.leader_epoch)),
             }
         })
     }
 
-    /// The base offset of each batch, in the order of the request.
+    /// Sends a Produce request. Returns the base offset of each batch, in the order of the request.
     pub fn produce(&self, produce: &Produce) -> Call<Vec<Result<Offset, Refusal>>> {
         let version = match &produce.within {
-            Some(within) if !within.has_epochs => PRODUCE_CLASSIC,
+            Some(config) if !config.has_epochs => PRODUCE_CLASSIC,
             _ => PRODUCE,
         };
         let topic = |(partition, batch): &(Partition, Bytes)| {
@@ -81,7 +86,7 @@ impl Connection {
             }
         };
         let request = wire::ProduceRequest {
-            transactional_id: produce.within.as_ref().map(|within| within.id.as_str()),
+            transactional_id: produce.within.as_ref().map(|config| config.id.as_str()),
             acks: match produce.acks {
                 Acks::Leader => 1,
                 Acks::All => -1,
@@ -94,16 +99,17 @@ impl Connection {
             let response = wire::ProduceResponse::decode(version, body).expect(WELL_FORMED);
             assert_eq!(response.responses.len(), count, "{ANSWERED}");
             let outcomes = response.responses.iter().map(|topic| {
-                let told = topic.partition_responses.first().expect(ANSWERED);
-                let outcome = checked(told.error_code, Offset(told.base_offset));
+                let result = topic.partition_responses.first().expect(ANSWERED);
+                let outcome = checked(result.error_code, Offset(result.base_offset));
                 outcome
-                    .map_err(|code| refusal(code, &told.current_leader, &response.node_endpoints))
+                    .map_err(|code| refusal(code, &result.current_leader, &response.node_endpoints))
             });
             outcomes.collect()
         })
     }
 
-    /// Without a session. The outcomes are in the order of the request.
+    /// Sends a Fetch request without a fetch session. Returns one result per partition, in the
+    /// order of the request.
     pub fn fetch(&self, fetch: &Fetch) -> Call<Vec<Result<Fetched, Refusal>>> {
         let topic = |part: &FetchPart| {
             let partition = wire::FetchPartition {
@@ -134,23 +140,26 @@ impl Connection {
         })
     }
 
+    /// Requests the log start offset of a partition with ListOffsets.
     pub fn log_start(&self, partition: Partition) -> Call<Result<Offset, ErrorCode>> {
         self.list_offset(partition, EARLIEST)
     }
 
+    /// Requests the high watermark of a partition with ListOffsets.
     pub fn high_watermark(&self, partition: Partition) -> Call<Result<Offset, ErrorCode>> {
         self.list_offset(partition, LATEST)
     }
 
+    /// Sends a ListOffsets request for one partition and timestamp.
     fn list_offset(&self, partition: Partition, timestamp: i64) -> Call<Result<Offset, ErrorCode>> {
-        let asked = wire::ListOffsetsPartition {
+        let request_partition = wire::ListOffsetsPartition {
             partition_index: partition.index,
             timestamp,
             ..Default::default()
         };
         let topic = wire::ListOffsetsTopic {
             name: partition.name,
-            partitions: vec![asked].into(),
+            partitions: vec![request_partition].into(),
         };
         let request = wire::ListOffsetsRequest {
             topics: vec![topic].into(),
@@ -159,24 +168,25 @@ impl Connection {
         self.call(LIST_OFFSETS, &request, |body| {
             let response = wire::ListOffsetsResponse::decode(LIST_OFFSETS, body);
             let topic = response.expect(WELL_FORMED).topics.first();
-            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(told.error_code, Offset(told.offset))
+            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(result.error_code, Offset(result.offset))
         })
     }
 
+    /// Deletes the records of a partition below the offset `before`.
     pub fn delete_records(
         &self,
         partition: Partition,
         before: Offset,
         timeout: Duration,
     ) -> Call<Result<(), ErrorCode>> {
-        let asked = wire::DeleteRecordsPartition {
+        let request_partition = wire::DeleteRecordsPartition {
             partition_index: partition.index,
             offset: before.0,
         };
         let topic = wire::DeleteRecordsTopic {
             name: partition.name,
-            partitions: vec![asked].into(),
+            partitions: vec![request_partition].into(),
         };
         let request = wire::DeleteRecordsRequest {
             topics: vec![topic].into(),
@@ -185,30 +195,33 @@ impl Connection {
         self.call(DELETE_RECORDS, &request, |body| {
             let response = wire::DeleteRecordsResponse::decode(DELETE_RECORDS, body);
             let topic = response.expect(WELL_FORMED).topics.first();
-            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(told.error_code, ())
+            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(result.error_code, ())
         })
     }
 
-    /// For an idempotent producer without transactions. Its epoch is 0.
+    /// Requests an id for an idempotent producer without transactions. Its epoch is 0.
     pub fn init_producer_id(&self) -> Call<Result<ProducerId, ErrorCode>> {
         let request = wire::InitProducerIdRequest::default();
         self.call(INIT_PRODUCER_ID, &request, |body| {
-            let told = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID, body);
-            let told = told.expect(WELL_FORMED);
-            checked(told.error_code, ProducerId(told.producer_id))
+            let response = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID, body);
+            let response = response.expect(WELL_FORMED);
+            checked(response.error_code, ProducerId(response.producer_id))
         })
     }
 
+    /// Requests the address of a group's coordinator.
     pub fn find_coordinator(&self, group: &str) -> Call<Result<SocketAddr, ErrorCode>> {
         self.find(GROUP_KEY, group)
     }
 
+    /// Requests the address of the coordinator of a transactional id.
     pub fn find_transaction_coordinator(&self, id: &str) -> Call<Result<SocketAddr, ErrorCode>> {
         self.find(TRANSACTION_KEY, id)
     }
 
-    fn find(&self, key_type: i8, key: &str) -> Call<Result<SocketAddr, ErrorCode>> {
+    /// Sends a FindCoordinator request for one key.
+    fn find/*>find_coordinator_by_key*/(&self, key_type: i8, key: &str) -> Call<Result<SocketAddr, ErrorCode>> {
         let request = wire::FindCoordinatorRequest {
             key_type,
             coordinator_keys: vec![key].into(),
@@ -216,20 +229,20 @@ impl Connection {
         };
         self.call(FIND_COORDINATOR, &request, |body| {
             let response = wire::FindCoordinatorResponse::decode(FIND_COORDINATOR, body);
-            let told = response.expect(WELL_FORMED).coordinators.first();
-            let told = told.expect(ANSWERED);
-            checked(told.error_code, ()).map(|()| address(told.host, told.port))
+            let coordinator = response.expect(WELL_FORMED).coordinators.first();
+            let coordinator = coordinator.expect(ANSWERED);
+            checked(coordinator.error_code, ()).map(|()| address(coordinator.host, coordinator.port))
         })
     }
 
-    /// For a group without members.
+    /// Commits an offset for a group that has no members.
     pub fn commit_offset(
         &self,
         group: &str,
         partition: Partition,
         offset: Offset,
     ) -> Call<Result<(), ErrorCode>> {
-        let asked = wire::OffsetCommitRequestPartition {
+        let request_partition = wire::OffsetCommitRequestPartition {
             partition_index: partition.index,
             committed_offset: offset.0,
             ..Default::default()
@@ -237,7 +250,7 @@ impl Connection {
         let topic = wire::OffsetCommitRequestTopic {
             name: partition.name,
             topic_id: partition.topic,
-            partitions: vec![asked].into(),
+            partitions: vec![request_partition].into(),
         };
         let request = wire::OffsetCommitRequest {
             group_id: group,
@@ -247,12 +260,12 @@ impl Connection {
         self.call(OFFSET_COMMIT, &request, |body| {
             let response = wire::OffsetCommitResponse::decode(OFFSET_COMMIT, body);
             let topic = response.expect(WELL_FORMED).topics.first();
-            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(told.error_code, ())
+            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(result.error_code, ())
         })
     }
 
-    /// The offset is -1 if none was committed.
+    /// Fetches the stable committed offset of a group, which is -1 if none was committed.
     pub fn committed_offset(
         &self,
         group: &str,
@@ -278,60 +291,66 @@ impl Connection {
             let group = response.expect(WELL_FORMED).groups.first().expect(ANSWERED);
             checked(group.error_code, ())?;
             let topic = group.topics.first();
-            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(told.error_code, Offset(told.committed_offset))
+            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(result.error_code, Offset(result.committed_offset))
         })
     }
 }
 
-fn fetched(
+/// Extracts the result for one partition from a Fetch response. `body` is the buffer from which
+/// `response` was decoded.
+fn fetched/*>extract_partition*/(
     response: &wire::FetchResponse<'_>,
     body: &Bytes,
-    of: Partition,
+    partition: Partition,
 ) -> Result<Fetched, Refusal> {
-    let mut topics = response.responses.iter().filter(|t| t.topic_id == of.topic);
-    let told = topics.find_map(|topic| {
-        let mut all = topic.partitions.iter();
-        all.find(|told| told.partition_index == of.index)
+    let mut topics = response.responses.iter().filter(|t| t.topic_id == partition.topic);
+    let data = topics.find_map(|topic| {
+        let mut partitions = topic.partitions.iter();
+        partitions.find(|data| data.partition_index == partition.index)
     });
-    let told = told.expect(ANSWERED);
-    let refused = |code| refusal(code, &told.current_leader, &response.node_endpoints);
-    checked(told.error_code, ()).map_err(refused)?;
-    let aborted = told.aborted_transactions.iter().flat_map(|all| all.iter());
-    let aborted = aborted.map(|one| (ProducerId(one.producer_id), Offset(one.first_offset)));
+    let data = data.expect(ANSWERED);
+    let to_error = |code| refusal(code, &data.current_leader, &response.node_endpoints);
+    checked(data.error_code, ()).map_err(to_error)?;
+    let aborted = data.aborted_transactions.iter().flat_map(|list| list.iter());
+    let aborted = aborted.map(|transaction| (ProducerId(transaction.producer_id), Offset(transaction.first_offset)));
     Ok(Fetched {
-        high_watermark: Offset(told.high_watermark),
-        batches: body.slice(told.records.range().unwrap_or_default()),
+        high_watermark: Offset(data.high_watermark),
+        batches: body.slice(data.records.range().unwrap_or_default()),
         aborted: aborted.collect(),
     })
 }
 
-fn checked<T>(code: ErrorCode, value: T) -> Result<T, ErrorCode> {
+/// Returns `value` if `code` is `NONE`, and the code as an error otherwise.
+fn checked/*>ok_or_code*/<T>(code: ErrorCode, value: T) -> Result<T, ErrorCode> {
     code.is_none().then_some(value).ok_or(code)
 }
 
-fn refusal<'a>(
+/// Combines an error code with the current leader and its address, if the response names them.
+fn refusal/*>partition_error*/<'a>(
     code: ErrorCode,
-    named: &LeaderIdAndEpoch,
+    current_leader: &LeaderIdAndEpoch,
     endpoints: &Array<'a, NodeEndpoint<'a>>,
 ) -> Refusal {
-    let endpoint = endpoints.iter().find(|e| e.node_id == named.leader_id);
+    let endpoint = endpoints.iter().find(|e| e.node_id == current_leader.leader_id);
     let endpoint = endpoint.map(|endpoint| address(endpoint.host, endpoint.port));
-    let named = leader(named.leader_id, named.leader_epoch);
+    let current_leader = leader(current_leader.leader_id, current_leader.leader_epoch);
     Refusal {
         code,
-        leader: named.map(|leader| (leader, endpoint)),
+        leader: current_leader.map(|leader| (leader, endpoint)),
     }
 }
 
-fn leader(node: i32, epoch: i32) -> Option<Leader> {
+/// Converts the leader fields of a response. A negative node id means that there is no leader.
+fn leader/*>leader_from_wire*/(node: i32, epoch: i32) -> Option<Leader> {
     (node >= 0).then_some(Leader {
         node: NodeId(node),
         epoch: LeaderEpoch(epoch),
     })
 }
 
-fn address(host: &str, port: i32) -> SocketAddr {
+/// Parses the advertised IP address and port of a broker.
+fn address/*>parse_address*/(host: &str, port: i32) -> SocketAddr {
     let host = host.parse().expect("simulated nodes advertise addresses");
     SocketAddr::new(host, port as u16)
 }

@@ -3,7 +3,7 @@
 //! Tokio's clock is paused. Each turn advances it to the simulated time, and runs tasks until all
 //! of them wait. A turn follows each event on a socket, and each tick.
 //!
-//! Tokio's random numbers have no stable way to be seeded. So a seed replays only if each
+//! Tokio has no stable API to seed its random numbers. A seed therefore replays only if each
 //! `select!` is `biased`, and at most one task waits for changes of a `watch` channel.
 
 use std::pin::Pin;
@@ -17,30 +17,35 @@ use tokio::sync::Notify;
 
 use crate::sockets::{Dialer, Sockets};
 
-/// Tokio does not reveal its next deadline, so its timers are late by up to this time.
-const TICK: Duration = Duration::from_millis(50);
+/// The longest simulated time between two turns of tokio. Tokio does not expose its next deadline,
+/// so its timers are late by up to this time.
+const TICK/*>TICK_INTERVAL*/: Duration = Duration::from_millis(50);
 
-/// A process that uses the command line's client. Dropping it is SIGKILL.
+/// A simulated process that runs the tokio-based client of the command line. Dropping it acts like
+/// SIGKILL.
 pub(crate) struct ClientProcess {
+    /// The process's sockets. Declared before `tokio`, so that they are dropped first.
     sockets: Sockets,
     tokio: tokio::runtime::Runtime,
     rt: Runtime,
-    /// The simulated time at which tokio's clock stands.
-    clock: Monotonic,
+    /// The simulated time to which tokio's clock has been advanced.
+    clock/*>advanced_to*/: Monotonic,
+    /// Notified when tokio has no more runnable tasks.
     idle: Arc<Notify>,
 }
 
 impl ClientProcess {
+    /// Creates a process on the host of `rt`, and the dialer through which its clients connect.
     pub(crate) fn new(rt: &Runtime) -> (Self, Dialer) {
         let idle = Arc::new(Notify::new());
-        let parking = Arc::clone(&idle);
+        let on_park = Arc::clone(&idle);
         // This wake-up also keeps tokio from advancing its clock by itself.
         let tokio = tokio::runtime::Builder::new_current_thread()
-            .on_thread_park(move || parking.notify_waiters())
+            .on_thread_park(move || on_park.notify_waiters())
             .enable_time()
             .start_paused(true)
             .build()
-            .expect("it opens nothing");
+            .expect("a runtime without I/O needs no system resources");
         let (sockets, dialer) = Sockets::new(rt);
         (
             Self {
@@ -54,13 +59,13 @@ impl ClientProcess {
         )
     }
 
-    /// Runs `main` to its end. The process stands still between two calls.
+    /// Runs `main` to completion. The process is suspended between calls.
     pub(crate) async fn run<T>(&mut self, mut main: Pin<&mut (dyn Future<Output = T> + '_)>) -> T {
         loop {
-            let passed = self.rt.now().since(self.clock);
+            let elapsed = self.rt.now().since(self.clock);
             self.clock = self.rt.now();
             let turn = async {
-                tokio::time::advance(passed).await;
+                tokio::time::advance(elapsed).await;
                 let idle = async {
                     self.idle.notified().await;
                     None

@@ -1,4 +1,4 @@
-//! Reads all that a client can see of a cluster.
+//! Reads the client-visible state of a cluster: topics, settings, records and committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -13,35 +13,42 @@ const FETCH_BYTES_MAX: u32 = 1 << 20;
 /// Committed offsets and their metadata, by group and partition.
 pub type GroupOffsets = BTreeMap<(&'static str, TopicPartition), Commit>;
 
-/// The topics that are not internal, and the offsets of groups.
+/// The client-visible state of a cluster: its non-internal topics, and the committed offsets of
+/// groups.
 #[derive(Default, Debug)]
 pub struct ClusterView {
     pub topics: BTreeMap<String, TopicView>,
     pub offsets: GroupOffsets,
 }
 
+/// The settings and the content of a topic, as a client reads them.
 #[derive(Default, Debug)]
 pub struct TopicView {
-    /// All effective values.
+    /// The effective value of every topic config, including defaults.
     pub settings: BTreeMap<String, String>,
     pub partitions: Vec<PartitionView>,
 }
 
-/// A partition as a consumer with `read_committed` gets it.
+/// The offsets and records of a partition, as a `read_committed` consumer sees them.
 #[derive(Default, Debug)]
 pub struct PartitionView {
+    /// The log start offset.
     pub start: Offset,
+    /// The last stable offset.
     pub last_stable: Offset,
+    /// The high watermark.
     pub end: Offset,
+    /// The committed records, without control records.
     pub records: Vec<OwnedRecord>,
 }
 
 impl ClusterView {
+    /// Reads the committed offsets of `groups`, and then all non-internal topics.
     pub(crate) async fn read(client: &Client, groups: &[&'static str]) -> Result<Self, Error> {
         let mut view = Self::default();
         for group in groups {
-            for (at, commit) in client.commits(group).await? {
-                view.offsets.insert((group, at), commit);
+            for (partition, commit) in client.commits(group).await? {
+                view.offsets.insert((group, partition), commit);
             }
         }
         for (name, metadata) in client.metadata(TopicFilter::All).await?.topics {
@@ -58,10 +65,10 @@ impl ClusterView {
                     .insert(entry.name, entry.value.unwrap_or_default());
             }
             for index in metadata.partitions.into_keys() {
-                let at = TopicPartition::new(&name, index);
+                let partition = TopicPartition::new(&name, index);
                 topic
                     .partitions
-                    .push(PartitionView::read(client, &at).await?);
+                    .push(PartitionView::read(client, &partition).await?);
             }
             view.topics.insert(name, topic);
         }
@@ -70,18 +77,19 @@ impl ClusterView {
 }
 
 impl PartitionView {
-    async fn read(client: &Client, at: &TopicPartition) -> Result<Self, Error> {
-        let list = async |which| {
-            let mut found = client
-                .list_offsets(vec![(at.clone(), which)], Isolation::Uncommitted)
+    /// Fetches all committed records of a partition, up to its last stable offset.
+    async fn read(client: &Client, partition: &TopicPartition) -> Result<Self, Error> {
+        let list_offset = async |query| {
+            let mut results = client
+                .list_offsets(vec![(partition.clone(), query)], Isolation::Uncommitted)
                 .await;
-            found
+            results
                 .remove(0)
                 .1
-                .map(|found| found.offset.unwrap_or_default())
+                .map(|listed| listed.offset.unwrap_or_default())
         };
-        let end = list(OffsetAt::Latest).await?;
-        let start = list(OffsetAt::Earliest).await?;
+        let end = list_offset(OffsetAt::Latest).await?;
+        let start = list_offset(OffsetAt::Earliest).await?;
         let mut view = Self {
             start,
             last_stable: end,
@@ -91,7 +99,7 @@ impl PartitionView {
         let mut position = start;
         loop {
             let fetched = client
-                .fetch_raw(at, position, Isolation::Committed, FETCH_BYTES_MAX)
+                .fetch_raw(partition, position, Isolation::Committed, FETCH_BYTES_MAX)
                 .await?;
             view.last_stable = fetched.last_stable;
             let mut aborted = Aborted::new(fetched.aborted);

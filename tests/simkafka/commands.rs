@@ -1,8 +1,9 @@
-//! The command line's client against simulated nodes.
+//! Runs the client of the command line against simulated nodes.
 //!
-//! The client runs on tokio. A simulated task gives a tokio runtime its turns, and carries bytes between the client's
-//! streams and simulated sockets. Tokio's clock stands still, so that a seed replays. None of its timers ever fires: the
-//! client tries nothing again, and the caller limits the simulated time.
+//! The client runs on tokio. A simulated task drives the tokio runtime in turns, and forwards bytes
+//! between the client's streams and simulated sockets. Tokio's clock is paused so that a seed
+//! replays, and none of its timers ever fires. The client therefore never retries, and the caller
+//! must limit the simulated time.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,20 +14,22 @@ use futures_lite::future::or;
 
 use crate::sockets::Sockets;
 
-/// The client tells brokers to give up after so long.
+/// The timeout that the client sends to brokers in its requests.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Far more than the client's tasks need to hand a response on, and to send the next request.
-const ROUNDS_PER_TURN: usize = 32;
+/// How often tokio yields before control returns to the simulator. This is far more than the
+/// client's tasks need to process a response and send the next request.
+const ROUNDS_PER_TURN/*>YIELDS_PER_TURN*/: usize = 32;
 
-/// Runs the body of any command. The error is why it fails.
-pub async fn command<T, F: Future<Output = Result<T, String>> + 'static>(
+/// Connects the command line's client to `bootstrap`, and runs `command` with it. Returns the error
+/// message if either step fails.
+pub async fn command/*>run_with_client*/<T, F: Future<Output = Result<T, String>> + 'static>(
     rt: Runtime,
     bootstrap: SocketAddr,
     command: impl FnOnce(Client) -> F + 'static,
 ) -> Result<T, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let tokio = builder.enable_time().start_paused(true).build();
-    let tokio = tokio.expect("it opens nothing");
+    let tokio = tokio.expect("a runtime without I/O needs no system resources");
     let (sockets, dialer) = Sockets::new(&rt);
     let options = Options {
         request_timeout: REQUEST_TIMEOUT,
@@ -37,7 +40,7 @@ pub async fn command<T, F: Future<Output = Result<T, String>> + 'static>(
         let client = dialer.client(&[bootstrap], options).await;
         command(client.map_err(|error| error.to_string())?).await
     });
-    // Declared last, so that it is dropped first.
+    // Rebind the sockets last, so that they are dropped before tokio and its tasks.
     let mut sockets = sockets;
     loop {
         let turn = or(async { Some(running.as_mut().await) }, async {
@@ -46,8 +49,8 @@ pub async fn command<T, F: Future<Output = Result<T, String>> + 'static>(
             }
             None
         });
-        if let Some(answer) = tokio.block_on(turn) {
-            return answer;
+        if let Some(result) = tokio.block_on(turn) {
+            return result;
         }
         sockets.progress().await;
     }

@@ -1,4 +1,5 @@
-//! A client's connection: several requests are in flight, and their responses come in order.
+//! A pipelined Kafka connection: several requests are in flight, and their responses arrive in
+//! order.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -12,38 +13,46 @@ use corelog_rt::{Notify, Runtime, Shared, Stream, TcpStream, oneshot};
 use corelog_wire::kafka::{Encoder, Message, ResponseHeader};
 use futures_lite::future::or;
 
-/// Room for one receive.
-const RECEIVE_BYTES: usize = 16 << 10;
+/// The minimum buffer space that is reserved for each receive.
+const RECEIVE_BYTES/*>RECEIVE_BUFFER_BYTES*/: usize = 16 << 10;
 
-/// A future whose code is compiled in this crate.
+/// A boxed future. Boxing makes its code compile in this crate instead of the caller's.
 pub type Task<T> = corelog_rt::backend::Boxed<T>;
 
-/// A request in flight. It gives None if the connection ends first.
-pub type Call<T> = Task<Option<Answer<T>>>;
+/// The future response to a request in flight. It resolves to `None` if the connection ends first.
+pub type Call/*>ResponseFuture*/<T> = Task<Option<Answer<T>>>;
 
-/// A response, and when it arrived. The client may look at it later.
-pub struct Answer<T> {
-    pub at: Monotonic,
-    pub told: T,
+/// A response with its arrival time, which may be earlier than the time at which the client awaits
+/// it.
+pub struct Answer/*>TimedResponse*/<T> {
+    pub at/*>received_at*/: Monotonic,
+    pub told/*>body*/: T,
 }
 
-/// Dropped, it closes. A request is queued when its method is called.
+/// A simulated client's connection to a Kafka listener. A request is queued when its method is
+/// called, not when its future is polled. Dropping the connection closes it.
 pub struct Connection {
     stream: TcpStream,
     queues: Shared<Queues>,
+    /// Wakes the sending task after a request was queued.
     queued: Notify,
 }
 
+/// The state that a connection shares with its I/O task.
 #[derive(Default)]
-struct Queues {
+struct Queues/*>ConnectionQueues*/ {
+    /// The correlation id of the latest request.
     correlation_id: i32,
+    /// The encoded requests that have not been written to the socket.
     unsent: Vec<Bytes>,
-    waiting: VecDeque<Sender<Answer<Bytes>>>,
-    has_ended: bool,
+    /// One channel per outstanding request, in the order of the requests.
+    waiting/*>response_senders*/: VecDeque<Sender<Answer<Bytes>>>,
+    has_ended/*>is_closed*/: bool,
 }
 
 impl Connection {
-    /// Waits as long as a kernel does, if the host doesn't answer.
+    /// Connects to `address`, and spawns the I/O task. If the host doesn't respond, this waits for
+    /// the kernel's connect timeout.
     pub fn open(rt: &Runtime, address: SocketAddr) -> Task<io::Result<Self>> {
         let rt = rt.clone();
         Box::pin(async move {
@@ -58,39 +67,44 @@ impl Connection {
             rt.clone().spawn(async move {
                 let sending = send(&stream, &queues, &queued);
                 or(receive(&rt, &stream, &queues), sending).await;
-                let ended = Queues {
+                // Dropping the old queues resolves all outstanding requests to `None`.
+                let closed = Queues {
                     has_ended: true,
                     ..Queues::default()
                 };
-                drop(queues.with(|queues| std::mem::replace(queues, ended)));
+                drop(queues.with(|queues| std::mem::replace(queues, closed)));
             });
             Ok(connection)
         })
     }
 
-    pub fn is_up(&self) -> bool {
+    /// Returns false once the end of the stream or a receive error has been seen.
+    pub fn is_up/*>is_open*/(&self) -> bool {
         !self.queues.with(|queues| queues.has_ended)
     }
 
-    /// The next frame without its length, or None if the stream ends first. `received` keeps the bytes behind the frame.
-    /// Cancelling loses a frame that has begun.
+    /// Reads the next frame, and returns it without its length prefix. Returns `None` if the stream
+    /// ends first. `received` buffers the bytes after the frame.
+    ///
+    /// Not cancel-safe: cancelling loses a partly received frame.
     pub async fn read_frame(stream: &TcpStream, received: &mut BytesMut) -> Option<Bytes> {
-        let mut begun = fill(stream, std::mem::take(received), 4).await?;
-        let bytes = u32::from_be_bytes(*begun.split_to(4).first_chunk()?) as usize;
-        *received = fill(stream, begun, bytes).await?;
-        Some(received.split_to(bytes).freeze())
+        let mut buffer = fill(stream, std::mem::take(received), 4).await?;
+        let frame_bytes = u32::from_be_bytes(*buffer.split_to(4).first_chunk()?) as usize;
+        *received = fill(stream, buffer, frame_bytes).await?;
+        Some(received.split_to(frame_bytes).freeze())
     }
 
-    /// Queues a request. `read` gets the body of its response.
+    /// Queues a request, and returns the future of its response. `decode` converts the response
+    /// body.
     pub(crate) fn call<'m, M: Message<'m>, T: 'static>(
         &self,
         version: i16,
         request: &M,
-        read: impl FnOnce(&Bytes) -> T + 'static,
+        decode: impl FnOnce(&Bytes) -> T + 'static,
     ) -> Call<T> {
         let api = M::API;
         let (sender, receiver) = oneshot();
-        let id = self.queues.with(|queues| {
+        let correlation_id = self.queues.with(|queues| {
             queues.correlation_id += 1;
             if !queues.has_ended {
                 let mut encoder =
@@ -98,18 +112,18 @@ impl Connection {
                 request.encode(version, &mut encoder);
                 queues
                     .unsent
-                    .extend(encoder.finish().expect("a request fits"));
+                    .extend(encoder.finish().expect("the request fits into a frame"));
                 queues.waiting.push_back(sender);
             }
             queues.correlation_id
         });
         self.queued.notify();
         Box::pin(async move {
-            let Answer { at, told: frame } = receiver.await?;
-            let (header, body) = ResponseHeader::decode(api, version, &frame).expect("a header");
-            assert_eq!(header.correlation_id, id, "responses keep their order");
-            let told = read(&frame.slice_ref(body));
-            Some(Answer { at, told })
+            let Answer { at: received_at, told: frame } = receiver.await?;
+            let (header, body) = ResponseHeader::decode(api, version, &frame).expect("the response has a valid header");
+            assert_eq!(header.correlation_id, correlation_id, "responses keep their order");
+            let decoded = decode(&frame.slice_ref(body));
+            Some(Answer { at: received_at, told: decoded })
         })
     }
 }
@@ -120,8 +134,9 @@ impl Drop for Connection {
     }
 }
 
-/// After a failed send, responses that are on their way still arrive. So only the receiver ends the connection.
-async fn send(stream: &TcpStream, queues: &Shared<Queues>, queued: &Notify) -> Option<Infallible> {
+/// Writes queued requests to the socket, and never returns. Responses may still arrive after a
+/// failed send, so only the receiving side ends the connection.
+async fn send/*>send_requests*/(stream: &TcpStream, queues: &Shared<Queues>, queued: &Notify) -> Option<Infallible> {
     loop {
         queued.notified().await;
         let parts = queues.with(|queues| std::mem::take(&mut queues.unsent));
@@ -131,19 +146,20 @@ async fn send(stream: &TcpStream, queues: &Shared<Queues>, queued: &Notify) -> O
     }
 }
 
-async fn receive(rt: &Runtime, stream: &TcpStream, queues: &Shared<Queues>) -> Option<Infallible> {
+/// Passes each response to the oldest outstanding request, until the stream ends.
+async fn receive/*>receive_responses*/(rt: &Runtime, stream: &TcpStream, queues: &Shared<Queues>) -> Option<Infallible> {
     let mut received = BytesMut::new();
     loop {
-        let told = Connection::read_frame(stream, &mut received).await?;
-        let answer = Answer { at: rt.now(), told };
-        let waiting = queues.with(|queues| queues.waiting.pop_front());
-        // The caller may have given up.
-        let _ = waiting.expect("a response has its request").send(answer);
+        let frame = Connection::read_frame(stream, &mut received).await?;
+        let response = Answer { at: rt.now(), told: frame };
+        let sender = queues.with(|queues| queues.waiting.pop_front());
+        // The caller may have dropped its future.
+        let _ = sender.expect("a response has its request").send(response);
     }
 }
 
-/// None if the stream ends before it has so many bytes.
-async fn fill(stream: &TcpStream, mut received: BytesMut, bytes: usize) -> Option<BytesMut> {
+/// Receives until the buffer holds at least `bytes` bytes. Returns `None` if the stream ends first.
+async fn fill/*>fill_buffer*/(stream: &TcpStream, mut received: BytesMut, bytes: usize) -> Option<BytesMut> {
     while received.len() < bytes {
         received.reserve(RECEIVE_BYTES.max(bytes - received.len()));
         let count;

@@ -1,8 +1,10 @@
-//! The product in the simulator: a node that starts from its command line, a client's connection to it, and the client
-//! of the commands. It decides nothing: workloads say what is asked, and judge the answers.
+//! Runs the product in the simulator: a node that starts from its command line, a Kafka connection
+//! to it, and the client of the command line. This crate has no test logic. Workloads choose the
+//! requests, and check the responses.
 //!
-//! This is a crate of its own because of the build time. Generic and `async` code is compiled in the crate that uses it,
-//! and test builds optimise `workload`. So what a workload calls here returns a [`Task`], and is compiled here.
+//! It is a separate crate to save build time. Generic and `async` code is compiled in the crate
+//! that uses it, and test builds optimise `workload`. The functions that a workload calls therefore
+//! return a boxed [`Task`], which is compiled here.
 
 mod admin;
 mod calls;

@@ -1,4 +1,4 @@
-//! What workloads ask and are told, as owned values.
+//! The requests and responses of workloads, as owned values.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,73 +8,89 @@ use bytes::Bytes;
 use corelog_base::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, TopicId};
 use corelog_wire::kafka::ErrorCode;
 
-/// Older versions of a request name the topic, and newer ones have its id.
+/// Identifies a partition by both topic name and topic id. Older API versions use the name, and
+/// newer ones the id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Partition {
+    /// The name of the topic.
     pub name: &'static str,
     pub topic: TopicId,
     pub index: i32,
 }
 
+/// The leader of a partition, with its leader epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leader {
     pub node: NodeId,
     pub epoch: LeaderEpoch,
 }
 
-/// An error of one partition.
+/// The error that a Produce or Fetch response reports for one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Refusal {
+pub struct Refusal/*>PartitionRefusal*/ {
     pub code: ErrorCode,
-    /// Where to ask instead, and its address if the response has one (KIP-951).
+    /// The current leader to retry at, with its address if the response includes it (KIP-951).
     pub leader: Option<(Leader, Option<SocketAddr>)>,
 }
 
+/// The parts of a Metadata response that a client needs to reach the leader of one partition.
 #[derive(Clone, Debug)]
-pub struct Metadata {
+pub struct Metadata/*>LeaderMetadata*/ {
+    /// The top-level error code of the response.
     pub code: ErrorCode,
     pub brokers: BTreeMap<NodeId, SocketAddr>,
-    /// Of the partition that was asked for.
+    /// The leader of the requested partition, if it has one.
     pub leader: Option<Leader>,
 }
 
+/// The `acks` setting of a Produce request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acks {
+    /// `acks=1`.
     Leader,
+    /// `acks=all`.
     All,
 }
 
-/// The transactional id that batches are written under.
+/// The transactional id of a producer, and the transaction protocol that it uses.
 #[derive(Clone, Debug)]
-pub struct Transactional {
+pub struct Transactional/*>TransactionConfig*/ {
     pub id: String,
-    /// Each transaction has its own epoch, and partitions join it by being written (KIP-890).
-    pub has_epochs: bool,
+    /// Whether the producer follows KIP-890: each transaction has its own epoch, and a write adds
+    /// its partition implicitly.
+    pub has_epochs/*>has_epoch_per_transaction*/: bool,
 }
 
-/// The present owner of a transactional id.
+/// The producer id and epoch that currently own a transactional id.
 #[derive(Clone, Debug)]
-pub struct Producer {
-    pub within: Transactional,
+pub struct Producer/*>ProducerSession*/ {
+    pub within/*>config*/: Transactional,
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }
 
-pub struct Produce {
+/// The content of a Produce request.
+pub struct Produce/*>ProduceParams*/ {
     pub acks: Acks,
     pub timeout: Duration,
-    pub within: Option<Transactional>,
+    /// The transactional id under which the batches are written, if any.
+    pub within/*>transaction*/: Option<Transactional>,
+    /// The encoded record batches, each with its partition.
     pub batches: Vec<(Partition, Bytes)>,
 }
 
-pub struct Fetch {
+/// The content of a Fetch request.
+pub struct Fetch/*>FetchParams*/ {
     pub is_read_committed: bool,
+    /// How long the broker may wait for `bytes_min` bytes.
     pub wait_max: Duration,
     pub bytes_min: u64,
     pub bytes_max: u64,
+    /// The partitions to read.
     pub parts: Vec<FetchPart>,
 }
 
+/// One partition of a Fetch request, with its fetch offset and size limit.
 #[derive(Clone, Copy)]
 pub struct FetchPart {
     pub partition: Partition,
@@ -82,30 +98,36 @@ pub struct FetchPart {
     pub bytes_max: u64,
 }
 
-pub struct Fetched {
+/// The data that a Fetch response contains for one partition.
+pub struct Fetched/*>FetchedPartitionData*/ {
     pub high_watermark: Offset,
-    /// Whole batches, back to back.
+    /// Complete record batches, concatenated.
     pub batches: Bytes,
     /// The producer and the first offset of each aborted transaction.
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
+/// A member of a share group, identified by its group id and member id.
 pub struct ShareMember {
     pub group: &'static str,
     pub id: String,
 }
 
-pub struct ShareFetch {
+/// The content of a ShareFetch request for one partition.
+pub struct ShareFetch/*>ShareFetchParams*/ {
     pub partition: Partition,
     pub bytes_max: u64,
     pub records_max: u64,
-    /// `records_max` also holds within a batch (KIP-1206).
+    /// Whether `records_max` is strict, so that only a part of a batch may be acquired (KIP-1206).
     pub splits_batches: bool,
 }
 
-/// The numbers are those on the wire.
+/// How a share consumer acknowledges acquired records. The discriminants are the values on the
+/// wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acknowledgement {
+    /// The records are processed, and must not be delivered again.
     Accept = 1,
+    /// The records become available for another delivery.
     Release = 2,
 }

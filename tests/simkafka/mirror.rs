@@ -1,4 +1,4 @@
-//! The subcommands of `corelog mirror`, between two simulated clusters.
+//! Runs the subcommands of `corelog mirror` between two simulated clusters.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -13,38 +13,50 @@ use crate::Task;
 use crate::client_process::ClientProcess;
 use crate::sockets::Dialer;
 
-/// The value of `--timeout`.
+/// The `--timeout` of `mirror promote` and `mirror failback`.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(12);
 
-type Fallible<T> = Result<T, Box<dyn Error>>;
+/// The result of a mirror subcommand, with an error of any type.
+type Fallible/*>CommandResult*/<T> = Result<T, Box<dyn Error>>;
 
-/// The arguments that all subcommands share. Each call is a process, which a drop kills.
+/// Runs subcommands of `corelog mirror` with these common arguments. Each call is a simulated
+/// process, which is killed when its future is dropped.
 #[derive(Clone)]
 pub struct MirrorCommands {
+    /// The bootstrap servers of the source cluster.
     pub source: Vec<SocketAddr>,
+    /// The bootstrap servers of the destination cluster.
     pub destination: Vec<SocketAddr>,
+    /// The patterns that select the topics to mirror.
     pub patterns: Vec<String>,
+    /// The `--follow-deletes` flag of `mirror run`.
     pub follow_deletes: bool,
 }
 
-/// A subcommand that changes which cluster takes the writes, or turns the way back on.
+/// A subcommand that changes which cluster accepts writes, or enables reverse mirroring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Switch {
+pub enum Switch/*>SwitchSubcommand*/ {
+    /// `mirror promote`.
     Promote,
+    /// `mirror promote --reverse`.
     PromoteReverse,
+    /// `mirror failback`.
     Failback,
+    /// `mirror failover`.
     Failover,
 }
 
-/// What switches have printed, also those that were killed or failed later.
+/// The output of switch commands, including those that were later killed or failed.
 #[derive(Clone, Default, Debug)]
 pub struct SwitchOutput {
+    /// The differences between the clusters that the plans listed.
     pub differences: Vec<Difference>,
+    /// The printed lines of the plans and of their results.
     pub lines: Vec<String>,
 }
 
 impl MirrorCommands {
-    /// `mirror run`.
+    /// Runs `mirror run`, which copies the selected topics continuously.
     pub fn run(&self, rt: &Runtime) -> Task<Result<(), String>> {
         self.process(rt, async |commands, dialer| {
             let options = RunOptions {
@@ -58,14 +70,15 @@ impl MirrorCommands {
         })
     }
 
-    /// `mirror status`.
+    /// Runs `mirror status` against the destination.
     pub fn status(&self, rt: &Runtime) -> Task<Result<Status, String>> {
         self.process(rt, async |commands, dialer| {
             Ok(corelog_mirror::status(&commands.destination(&dialer).await?, None).await?)
         })
     }
 
-    /// Plans and runs a switch, with these values of `--accept`.
+    /// Plans and runs a switch, with `accept` as the values of `--accept`. Appends what the command
+    /// prints to `output`.
     pub fn switch(
         &self,
         rt: &Runtime,
@@ -117,7 +130,8 @@ impl MirrorCommands {
         })
     }
 
-    fn process<T: 'static>(
+    /// Runs `main` in a new simulated client process, and converts its error to a message.
+    fn process/*>run_process*/<T: 'static>(
         &self,
         rt: &Runtime,
         main: impl AsyncFnOnce(Self, Dialer) -> Fallible<T> + 'static,
@@ -125,7 +139,8 @@ impl MirrorCommands {
         let (process, dialer) = ClientProcess::new(rt);
         let mut main = Box::pin(main(self.clone(), dialer));
         Box::pin(async move {
-            // A local variable is dropped before `main`, so the sockets close in their own order.
+            // Rebind the process as a local, so that it is dropped before `main`. Its sockets then
+            // close in a deterministic order.
             let mut process = process;
             process
                 .run(main.as_mut())
@@ -134,11 +149,12 @@ impl MirrorCommands {
         })
     }
 
-    async fn destination(&self, dialer: &Dialer) -> Fallible<Client> {
+    async fn destination/*>connect_destination*/(&self, dialer: &Dialer) -> Fallible<Client> {
         Ok(dialer.client(&self.destination, Options::default()).await?)
     }
 
-    async fn sides(&self, dialer: &Dialer) -> Fallible<Sides> {
+    /// Connects to the destination and to the source cluster.
+    async fn sides/*>connect_both*/(&self, dialer: &Dialer) -> Fallible<Sides> {
         let destination = self.destination(dialer).await?;
         let source = dialer.client(&self.source, Options::default()).await?;
         Ok(Sides::of(source, destination).await?)

@@ -1,4 +1,4 @@
-//! `corelog serve` and the offline commands on a simulated host.
+//! Runs `corelog serve` and the offline commands on a simulated host.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -23,62 +23,74 @@ use serde_json::Value;
 
 use crate::Task;
 
-/// The data directory of each node.
-pub const DIR: &str = "/data";
+/// The data directory of every simulated node.
+pub const DIR/*>DATA_DIR*/: &str = "/data";
 
-/// Where a node's process is between its start and its end.
+/// The stage of a simulated node's process in its life cycle.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Stage {
-    /// It was killed, or never started.
+pub enum Stage/*>ProcessStage*/ {
+    /// The process was killed, or never started.
     #[default]
     Down,
+    /// The process runs, but does not serve clients yet.
     Starting,
     Serving,
-    /// It has served, and was asked to stop.
+    /// The process received SIGTERM while it was serving.
     Stopping,
+    /// The process has exited by itself, with this result.
     Exited(Result<(), End>),
 }
 
-/// A host on which corelog is installed. Clones are the same one.
+/// A simulated host on which corelog can be started, stopped and inspected. Clones refer to the
+/// same node.
 #[derive(Clone)]
 pub struct SimNode {
     pub host: Host,
     state: Shared<State>,
 }
 
+/// The state of a simulated node that outlives its processes.
 #[derive(Default)]
-struct State {
+struct State/*>SimNodeState*/ {
     stage: Stage,
-    /// How often a process was started.
-    life: u64,
-    /// When each of them has ended.
-    ends: BTreeMap<u64, Monotonic>,
+    /// The number of processes started so far.
+    life/*>generation*/: u64,
+    /// The time at which the process of each generation ended.
+    ends/*>end_times*/: BTreeMap<u64, Monotonic>,
     running: Option<Running>,
-    keeps_journals: bool,
+    /// Whether a start panics if its journal scan is incomplete.
+    keeps_journals/*>expects_intact_journals*/: bool,
+    /// Whether processes expose their listeners through [`SimNode::listeners`].
     keeps_listeners: bool,
-    watcher: Option<Watcher>,
+    watcher/*>exit_watcher*/: Option<Watcher>,
+    /// The in-memory audit log that processes write to.
     audit: Option<Audit>,
+    /// The JSON Web Key Set that processes use to verify OAuth tokens.
     key_set: Option<String>,
 }
 
-type Watcher = Rc<dyn Fn(&Stage, &[Broker])>;
+/// A callback that receives the final stage and the brokers of a process that has ended.
+type Watcher/*>ExitWatcher*/ = Rc<dyn Fn(&Stage, &[Broker])>;
 
-struct Running {
-    /// By core.
+/// The handles through which tests reach into a running process.
+struct Running/*>ProcessHandles*/ {
+    /// The broker of each core, or `None` until that core has started.
     brokers: Vec<Option<Broker>>,
     listeners: BTreeMap<CoreId, Vec<Door>>,
-    board: Rc<Board>,
+    /// The status that the HTTP endpoints would serve, such as `/ready`.
+    board/*>http_state*/: Rc<Board>,
     sigterm: Notify,
 }
 
+// The parser of the `serve` command line. A doc comment would become clap's help text.
 #[derive(Parser)]
-struct Serve {
+struct Serve/*>ServeCommand*/ {
     #[command(flatten)]
     flags: Flags,
 }
 
 impl SimNode {
-    /// Gives the host its name at the name server.
+    /// Creates a stopped node on `host`, and registers the DNS name `node<index>` for it.
     pub fn new(host: Host) -> Self {
         let name = format!("node{}", host.index());
         let addresses = vec![host.address()];
@@ -90,20 +102,21 @@ impl SimNode {
         }
     }
 
-    /// As `--join` names it.
+    /// Returns the `host:port` of the node's peer listener, as used in `--join`.
     pub fn name(&self) -> String {
         format!("node{}:9292", self.host.index())
     }
 
-    /// Where it listens for Kafka's protocol.
+    /// Returns the address of the node's Kafka listener.
     pub fn address(&self) -> SocketAddr {
         SocketAddr::new(self.host.address(), 9092)
     }
 
-    /// Runs `corelog serve` with these flags, which name a count of `--cores`. `log` may be smaller than flags allow.
+    /// Starts `corelog serve` with `flags`, which must set `--cores` to a number. `log` replaces
+    /// the log options, and may have smaller sizes than flags allow.
     ///
     /// # Panics
-    /// If a process runs, or a flag can't be read.
+    /// If a process is already running, or a flag is invalid.
     pub fn serve(&self, flags: &str, log: corelog_log::Options) {
         let kafka = self.address();
         let line = format!(
@@ -115,19 +128,19 @@ impl SimNode {
         self.spawn(settings);
     }
 
-    /// The settings of a whole command line, from the word `serve` on.
+    /// Parses a whole command line, starting with the word `serve`.
     ///
     /// # Panics
-    /// If a flag can't be read.
-    pub fn settings<'a>(words: impl IntoIterator<Item = &'a str>) -> Settings {
-        let parsed = Serve::try_parse_from(words).unwrap_or_else(|why| panic!("{why}"));
+    /// If a flag is invalid.
+    pub fn settings/*>parse_settings*/<'a>(args: impl IntoIterator<Item = &'a str>) -> Settings {
+        let parsed = Serve::try_parse_from(args).unwrap_or_else(|error| panic!("{error}"));
         let sources = parsed.flags.sources(None, &[]);
-        sources.unchecked().expect("the flags can be read")
+        sources.unchecked().expect("the flags are valid")
     }
 
-    /// As [`SimNode::serve`], for a caller that chooses all settings.
+    /// Starts a process like [`SimNode::serve`], but with settings that the caller has chosen.
     pub fn spawn(&self, settings: Settings) {
-        let board = Rc::new(Board::new());
+        let http_state = Rc::new(Board::new());
         let sigterm = Notify::new();
         let process = Process {
             node: self.clone(),
@@ -137,11 +150,11 @@ impl SimNode {
         let running = Running {
             brokers: vec![None; process.resources().cores.into()],
             listeners: BTreeMap::new(),
-            board: Rc::clone(&board),
+            board: Rc::clone(&http_state),
             sigterm,
         };
         self.state.with(|state| {
-            assert!(state.running.replace(running).is_none(), "a process runs");
+            assert!(state.running.replace(running).is_none(), "a process is already running");
             state.stage = Stage::Starting;
             state.life += 1;
         });
@@ -151,17 +164,17 @@ impl SimNode {
                 mount(&rt)
                     .await
                     .map_err(|error| End::Failed(format!("make {DIR}: {error}").into()))?;
-                Server::new(&rt, &process, &board)
+                Server::new(&rt, &process, &http_state)
                     .run(process.settings.clone())
                     .await
             };
-            let served = serving.await;
-            tracing::info!("the process exits: {served:?}");
-            process.node.end(Stage::Exited(served), Host::kill);
+            let result = serving.await;
+            tracing::info!("the process exits: {result:?}");
+            process.node.end(Stage::Exited(result), Host::kill);
         });
     }
 
-    /// SIGTERM.
+    /// Sends SIGTERM, which starts a graceful shutdown.
     pub fn terminate(&self) {
         self.state.with(|state| {
             state
@@ -174,16 +187,19 @@ impl SimNode {
         });
     }
 
-    /// SIGKILL.
+    /// Kills the process at once, like SIGKILL.
     pub fn kill(&self) {
         self.end(Stage::Down, Host::kill);
     }
 
+    /// Cuts the host's power, which kills the process and may lose unflushed writes.
     pub fn lose_power(&self) {
         self.end(Stage::Down, Host::power_loss);
     }
 
-    fn end(&self, stage: Stage, how: fn(&Host)) {
+    /// Records `stage` as the final stage, ends the process by calling `crash`, and notifies the
+    /// exit watcher.
+    fn end/*>end_process*/(&self, stage: Stage, crash: fn(&Host)) {
         let brokers = self.brokers();
         let now = self.host.sim().now();
         let (running, watcher) = self.state.with(|state| {
@@ -191,45 +207,47 @@ impl SimNode {
             state.ends.entry(state.life).or_insert(now);
             (state.running.take(), state.watcher.clone())
         });
-        how(&self.host);
+        crash(&self.host);
         if let Some(watcher) = running.and(watcher) {
             watcher(&stage, &brokers);
         }
     }
 
-    /// `watcher` is told how each process has ended, and is shown its brokers for the last time.
-    pub fn watch_ends(&self, watcher: impl Fn(&Stage, &[Broker]) + 'static) {
+    /// Registers `watcher` to be called when a process ends, with its final stage and its brokers.
+    pub fn watch_ends/*>watch_exits*/(&self, watcher: impl Fn(&Stage, &[Broker]) + 'static) {
         self.state
             .with(|state| state.watcher = Some(Rc::new(watcher)));
     }
 
-    /// No fault of this run destroys a flushed frame, so a start that misses one panics.
-    pub fn expect_whole_journals(&self) {
+    /// Makes later starts panic if a flushed journal frame is missing. Use it when no fault of the
+    /// run can destroy such a frame.
+    pub fn expect_whole_journals/*>expect_intact_journals*/(&self) {
         self.state.with(|state| state.keeps_journals = true);
     }
 
-    /// Later processes show their [`SimNode::listeners`]. That changes the order in which a kill closes sockets, and so
-    /// the course of a seed.
+    /// Makes later processes expose their [`SimNode::listeners`]. This changes the order in which a
+    /// kill closes sockets, and therefore the trace of a seed.
     pub fn keep_listeners(&self) {
         self.state.with(|state| state.keeps_listeners = true);
     }
 
-    /// Of a core that serves. The native listener is the last.
+    /// Returns the listeners of a serving core, with the native listener last. The list is empty
+    /// without [`SimNode::keep_listeners`].
     pub fn listeners(&self, core: CoreId) -> Vec<Door> {
-        let kept = self
+        let listeners = self
             .state
             .with(|state| state.running.as_ref()?.listeners.get(&core).cloned());
-        kept.unwrap_or_default()
+        listeners.unwrap_or_default()
     }
 
-    /// Later processes keep an audit log in memory.
+    /// Makes later processes write their audit log to memory, and returns its reader.
     pub fn record_audit(&self) -> Reader {
         let (audit, reader) = Audit::queue();
         self.state.with(|state| state.audit = Some(audit));
         reader
     }
 
-    /// Later processes find this JSON at `sasl.oauth.jwks_url`.
+    /// Sets the JSON Web Key Set that later processes get from `sasl.oauth.jwks_url`.
     pub fn provide_key_set(&self, json: String) {
         self.state.with(|state| state.key_set = Some(json));
     }
@@ -242,83 +260,89 @@ impl SimNode {
         self.state.with(|state| state.running.is_some())
     }
 
-    /// How often a process was started.
-    pub fn life(&self) -> u64 {
+    /// Returns the number of processes started so far, which identifies the latest one.
+    pub fn life/*>generation*/(&self) -> u64 {
         self.state.with(|state| state.life)
     }
 
-    /// The last time at which the process of this life ran. None if it still does.
-    pub fn last_moment_of(&self, life: u64) -> Option<Monotonic> {
-        let end = self.state.with(|state| state.ends.get(&life).copied())?;
+    /// Returns the last instant at which the process of this generation was alive, or `None` if it
+    /// is still running.
+    pub fn last_moment_of/*>last_alive_at*/(&self, generation: u64) -> Option<Monotonic> {
+        let end = self.state.with(|state| state.ends.get(&generation).copied())?;
         Some(Monotonic(end.0 - 1))
     }
 
-    /// Why `/ready` says no. None if it says yes.
-    pub fn unready(&self) -> Option<String> {
+    /// Returns the reason why `/ready` fails, or `None` if the node is ready.
+    pub fn unready/*>unready_reason*/(&self) -> Option<String> {
         self.state.with(|state| match &state.running {
             Some(running) => running.board.unready(),
             None => Some("no process runs".into()),
         })
     }
 
-    /// By core. Empty until all have started their replicas.
+    /// Returns the broker of each core. The list is empty until all cores have started their
+    /// replicas.
     #[inline]
     pub fn brokers(&self) -> Vec<Broker> {
-        let all = self
+        let brokers = self
             .state
             .with(|state| state.running.as_ref()?.brokers.iter().cloned().collect());
-        Option::unwrap_or_default(all)
+        Option::unwrap_or_default(brokers)
     }
 
-    /// One of the JSON files of the data directory.
-    pub fn stored(&self, name: &str) -> Option<Value> {
+    /// Parses a JSON file of the data directory. Returns `None` if it is missing or invalid.
+    pub fn stored/*>read_json*/(&self, name: &str) -> Option<Value> {
         let bytes = self
             .host
             .disk(|disk| disk.peek(&Path::new(DIR).join(name)))?;
         serde_json::from_slice(&bytes).ok()
     }
 
-    /// Those that a start would read.
+    /// Returns the journals that the `placement` file lists, which the next start would read.
     pub fn journals(&self) -> Vec<JournalId> {
         let placement = self.stored("placement").unwrap_or_default();
-        let named = placement["journals"].as_array().into_iter().flatten();
-        named
+        let ids = placement["journals"].as_array().into_iter().flatten();
+        ids
             .filter_map(|id| u64::from_str_radix(id.as_str()?, 16).ok().map(JournalId))
             .collect()
     }
 
-    /// `corelog log recover`.
+    /// Runs `corelog log recover` on the stopped node. `lost` holds the ids of the nodes that are
+    /// declared lost.
     pub fn recover(&self, lost: Option<Vec<i32>>) -> Task<Result<Remains, String>> {
         self.offline(async move |rt| {
             corelog_node::recover(rt, DIR.as_ref(), lost.as_deref(), &Default::default()).await
         })
     }
 
-    /// `corelog log reclaim`.
+    /// Runs `corelog log reclaim` on the stopped node, so that its directory can rejoin the
+    /// cluster.
     pub fn reclaim(&self) -> Task<Result<(), String>> {
         self.offline(async |rt| corelog_node::reclaim(rt, DIR.as_ref()).await.map(drop))
     }
 
-    fn offline<T: 'static>(
+    /// Runs an offline command as a process of its own. Panics if the node is running.
+    fn offline/*>run_offline*/<T: 'static>(
         &self,
         command: impl AsyncFnOnce(&Runtime) -> Result<T, corelog_node::Error> + 'static,
     ) -> Task<Result<T, String>> {
-        assert!(!self.is_running(), "the node has the lock");
+        assert!(!self.is_running(), "an offline command requires a stopped node");
         let host = self.host.clone();
         let rt = self.host.runtime(CoreId(0));
         let running = on(&rt.clone(), async move { command(&rt).await });
         Box::pin(async move {
-            let done = running.await.ok_or("the command was killed")?;
+            let result = running.await.ok_or("the command was killed")?;
+            // End the command's process, with any tasks and file locks that it has left.
             host.kill();
-            done.map_err(|error| error.to_string())
+            result.map_err(|error| error.to_string())
         })
     }
 }
 
-/// The data directory is there before the node, as a mount point is.
-async fn mount(rt: &Runtime) -> io::Result<()> {
+/// Durably creates the data directory before the node starts, as if it were a mount point.
+async fn mount/*>mount_data_dir*/(rt: &Runtime) -> io::Result<()> {
     rt.create_dir_all(DIR.as_ref()).await?;
-    // A mount point takes no space of the disk that is mounted there.
+    // Retry on ENOSPC, because a real mount point needs no space on the mounted disk.
     loop {
         match rt.sync_dir("/".as_ref()).await {
             Err(error) if corelog_log::is_full(&error) => {}
@@ -327,8 +351,8 @@ async fn mount(rt: &Runtime) -> io::Result<()> {
     }
 }
 
-/// One life of a node.
-struct Process {
+/// One run of `corelog serve`. It provides the server with a simulated [`Machine`].
+struct Process/*>SimProcess*/ {
     node: SimNode,
     settings: Settings,
     sigterm: Notify,
@@ -337,14 +361,14 @@ struct Process {
 impl Machine for Process {
     fn resources(&self) -> Resources {
         let CoreChoice::Count(cores) = self.settings.cores else {
-            panic!("a simulated host has as many cores as --cores says")
+            panic!("a simulated node requires a number for --cores")
         };
         Resources {
             cores,
             memory_bytes: 64 << 30,
             descriptors: 1 << 20,
             segment_files_max: self.settings.log.segment_files_max,
-            // So that lanes are often full.
+            // The smallest capacity, so that mesh channels are often full.
             lane_parcels_max: 1,
         }
     }
@@ -356,9 +380,9 @@ impl Machine for Process {
     fn start_cores(&self, main: CoreMain) -> io::Result<()> {
         self.node.host.start(self.resources().cores, |rt| {
             let state = self.node.state.clone();
-            let keep = move |broker: &Broker, listeners: &[Door]| {
+            let register = move |broker: &Broker, listeners: &[Door]| {
                 state.with(|state| {
-                    let running = state.running.as_mut().expect("its core runs");
+                    let running = state.running.as_mut().expect("the core's process is running");
                     running.brokers[usize::from(broker.core().0)] = Some(broker.clone());
                     if state.keeps_listeners {
                         running.listeners.insert(broker.core(), listeners.to_vec());
@@ -367,7 +391,7 @@ impl Machine for Process {
             };
             let host = self.node.host.clone();
             let core = rt.core();
-            let running = main(rt, Box::new(keep));
+            let running = main(rt, Box::new(register));
             async move {
                 running.await;
                 host.stop_core(core);
@@ -385,9 +409,9 @@ impl Machine for Process {
     }
 
     fn on_scanned(&self, scan: &Scan) {
-        let is_wrong = scan.is_incomplete() && self.node.state.with(|state| state.keeps_journals);
+        let is_unexpected_loss = scan.is_incomplete() && self.node.state.with(|state| state.keeps_journals);
         assert!(
-            !is_wrong,
+            !is_unexpected_loss,
             "{} has lost a frame's directory",
             self.node.name()
         );
@@ -404,7 +428,8 @@ impl Machine for Process {
     fn restart(&self) -> BoxFuture<'_, io::Error> {
         let node = self.node.clone();
         let settings = self.settings.clone();
-        // In a task of its own: the calling task would run on after the kill, until its next wait.
+        // Restart from a separate task. The calling task would keep running after the kill, until
+        // its next await.
         self.node.host.runtime(HOUSEKEEPING).spawn(async move {
             node.kill();
             node.spawn(settings);
@@ -413,13 +438,14 @@ impl Machine for Process {
     }
 }
 
-/// Runs a future on a core; None if the core's process ends before it has.
-pub fn on<T: 'static, F: Future<Output = T> + 'static>(
+/// Spawns `future` on the core of `rt`, and returns its output. Resolves to `None` if the core's
+/// process ends first.
+pub fn on/*>run_on_core*/<T: 'static, F: Future<Output = T> + 'static>(
     rt: &Runtime,
     future: F,
 ) -> impl Future<Output = Option<T>> + use<T, F> {
     let (tx, rx) = oneshot();
-    // The caller may have given up.
+    // The caller may have dropped the receiver.
     rt.spawn(async move { drop(tx.send(future.await)) });
     rx
 }

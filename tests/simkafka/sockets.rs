@@ -1,4 +1,4 @@
-//! Carries bytes between the streams of a client on tokio and simulated sockets.
+//! Forwards bytes between the in-memory streams of a tokio client and simulated sockets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,58 +10,67 @@ use futures_lite::future::zip;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot};
 
+/// The buffer size for each direction of a forwarded connection.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// An address, and where the client waits for its stream.
-type Dial = (String, oneshot::Sender<io::Result<DuplexStream>>);
+/// A request to connect: the address, and the channel on which the client awaits its stream.
+type Dial/*>DialRequest*/ = (String, oneshot::Sender<io::Result<DuplexStream>>);
 
-/// The simulated sockets of one process. Drop them before tokio, which drops its tasks in the
-/// order of ids that all threads draw.
-pub(crate) struct Sockets {
+/// The simulated sockets of one tokio client process.
+///
+/// Drop this before the tokio runtime. Tokio drops its tasks in an order that depends on task ids,
+/// which all threads share, so that order does not replay.
+pub(crate) struct Sockets/*>SocketBridge*/ {
     rt: Runtime,
-    dialed: mpsc::UnboundedReceiver<Dial>,
-    carriers: Vec<Task<()>>,
-    news: Notify,
+    dialed/*>dial_requests*/: mpsc::UnboundedReceiver<Dial>,
+    /// One task per connection, which forwards its bytes.
+    carriers/*>forwarders*/: Vec<Task<()>>,
+    /// Notified when a socket has connected, transferred bytes or closed.
+    news/*>progress*/: Notify,
 }
 
-/// The network as the clients of one process see it.
+/// The [`Network`] through which the tokio clients of one process open simulated connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
-    dials: mpsc::UnboundedSender<Dial>,
+    dials/*>dial_requests*/: mpsc::UnboundedSender<Dial>,
+    /// The seed of the clients' random backoff. It comes from the simulated time, so that runs
+    /// replay.
     backoff_seed: u64,
 }
 
 impl Sockets {
+    /// Creates the bridge on the host of `rt`, and the dialer that sends connection requests to it.
     pub(crate) fn new(rt: &Runtime) -> (Self, Dialer) {
-        let (dials, dialed) = mpsc::unbounded_channel();
+        let (sender, receiver) = mpsc::unbounded_channel();
         let sockets = Self {
             rt: rt.clone(),
-            dialed,
+            dialed: receiver,
             carriers: Vec::new(),
             news: Notify::new(),
         };
         (
             sockets,
             Dialer {
-                dials,
+                dials: sender,
                 backoff_seed: rt.now().0,
             },
         )
     }
 
     /// Opens the sockets that clients have requested, and waits for progress on any socket.
-    pub(crate) async fn progress(&mut self) {
+    pub(crate) async fn progress/*>wait_for_progress*/(&mut self) {
         while let Ok(dial) = self.dialed.try_recv() {
-            let carrying = connect(self.rt.clone(), dial, self.news.clone());
+            let forwarding = connect(self.rt.clone(), dial, self.news.clone());
             self.carriers
-                .push(Task::spawn(&self.rt, async |_| carrying.await));
+                .push(Task::spawn(&self.rt, async |_| forwarding.await));
         }
         self.news.notified().await;
     }
 }
 
 impl Dialer {
-    pub(crate) async fn client(
+    /// Connects the command line's client to a simulated cluster.
+    pub(crate) async fn client/*>connect_client*/(
         &self,
         bootstrap: &[SocketAddr],
         options: Options,
@@ -92,22 +101,25 @@ impl Network for Dialer {
     }
 }
 
-/// Opens a simulated socket, and carries its bytes until both directions have ended.
-async fn connect(rt: Runtime, (address, opened): Dial, news: Notify) {
-    let (theirs, ours) = tokio::io::duplex(BUFFER_BYTES);
+/// Opens a simulated socket, and forwards its bytes until both directions have ended.
+async fn connect/*>connect_and_forward*/(rt: Runtime, request: Dial, progress: Notify) {
+    let (address, opened) = request;
+    let (client_end, bridge_end) = tokio::io::duplex(BUFFER_BYTES);
     let (stream, outcome) = match open(&rt, &address).await {
-        Ok(stream) => (Some(stream), Ok(theirs)),
+        Ok(stream) => (Some(stream), Ok(client_end)),
         Err(error) => (None, Err(error)),
     };
-    // If the command has ended, this drops its end of the stream, and so ends ours.
+    // If the command has ended, this drops the client's end of the stream, which ends the
+    // forwarding below.
     let _ = opened.send(outcome);
-    news.notify();
+    progress.notify();
     if let Some(stream) = stream {
-        carry(&stream, ours, &news).await;
+        carry(&stream, bridge_end, &progress).await;
     }
 }
 
-async fn open(rt: &Runtime, address: &str) -> io::Result<TcpStream> {
+/// Connects to `host:port`, with a DNS lookup unless the host is an IP address.
+async fn open/*>resolve_and_connect*/(rt: &Runtime, address: &str) -> io::Result<TcpStream> {
     if let Ok(address) = address.parse() {
         return rt.connect(address).await;
     }
@@ -115,38 +127,40 @@ async fn open(rt: &Runtime, address: &str) -> io::Result<TcpStream> {
         .rsplit_once(':')
         .ok_or(io::ErrorKind::InvalidInput)?;
     let port = port.parse().map_err(io::Error::other)?;
-    let found = rt
+    let ip = rt
         .resolve(host)
         .await?
         .pop()
         .ok_or(io::ErrorKind::NotFound)?;
-    rt.connect(SocketAddr::new(found, port)).await
+    rt.connect(SocketAddr::new(ip, port)).await
 }
 
-async fn carry(stream: &TcpStream, client: DuplexStream, news: &Notify) {
+/// Copies bytes in both directions between a simulated socket and a client's stream, until both
+/// have ended.
+async fn carry/*>forward*/(stream: &TcpStream, client: DuplexStream, progress: &Notify) {
     let (mut requests, mut responses) = tokio::io::split(client);
-    let out = async {
+    let outbound = async {
         let mut bytes = BytesMut::with_capacity(BUFFER_BYTES);
         while requests
             .read_buf(&mut bytes)
             .await
             .is_ok_and(|count| count > 0)
         {
-            // The other direction tells the client of a broken connection.
+            // The inbound direction reports a broken connection to the client.
             let _ = stream.send(vec![bytes.split().freeze()]).await;
-            news.notify();
+            progress.notify();
         }
         stream.close();
     };
-    let back = async {
+    let inbound = async {
         while let (Ok(1..), bytes) = stream.recv(BytesMut::with_capacity(BUFFER_BYTES)).await
             && responses.write_all(&bytes).await.is_ok()
         {
-            news.notify();
+            progress.notify();
         }
-        // The client may have gone.
+        // The client may have dropped its stream.
         let _ = responses.shutdown().await;
-        news.notify();
+        progress.notify();
     };
-    zip(out, back).await;
+    zip(outbound, inbound).await;
 }

@@ -1,4 +1,5 @@
-//! The commands that a simulated operator types. Each makes the calls of the command line's client, once.
+//! The commands of a simulated operator. Each makes the same client calls as the command line,
+//! without retries.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,34 +15,38 @@ use corelog_wire::kafka as wire;
 use crate::Task;
 use crate::commands::{REQUEST_TIMEOUT, command};
 
-/// A command that changes the cluster.
+/// A command-line operation that changes the cluster.
 #[derive(Clone, Debug)]
-pub enum Command {
+pub enum Command/*>OperatorCommand*/ {
     /// `topic delete`.
-    Delete(&'static str),
-    /// `topic alter --set`.
-    Alter(&'static str, Vec<(&'static str, String)>),
-    /// `topic alter --replicas`.
+    Delete/*>DeleteTopic*/(&'static str),
+    /// `topic alter --set`: sets these configs of a topic.
+    Alter/*>AlterTopic*/(&'static str, Vec<(&'static str, String)>),
+    /// `topic alter --replicas`: sets the replication factor of these topics.
     SetReplicas(Vec<String>, u16),
-    /// `topic trim`, of the first partition.
+    /// `topic trim`: deletes the records of partition 0 below the offset.
     Trim(&'static str, Offset),
-    /// `kafka-reassign-partitions.sh`. Without nodes it cancels the move.
+    /// `kafka-reassign-partitions.sh`: moves a partition to these nodes. `None` cancels the
+    /// reassignment.
     Reassign(&'static str, i32, Option<Vec<NodeId>>),
-    /// `cluster drain`, `undrain` and `remove`.
+    /// `cluster drain`, `undrain` or `remove`: sets the target state of a node.
     SetNode(NodeId, NodeWish),
-    /// `cluster upgrade finalize`, to this level.
+    /// `cluster upgrade finalize`: raises the cluster to this feature level.
     Finalize(u16),
-    /// The last step of `mirror promote`, `failover` and `failback`, for all mirrored topics.
+    /// Sets the role of all mirrored topics, as the last step of `mirror promote`, `failover` and
+    /// `failback` does.
     SetRole(Role),
 }
 
-/// Commands with one bootstrap server. An error is why the command has failed, or that the operator has interrupted it.
+/// Runs an operator's commands against one bootstrap server. A command fails with its error
+/// message, or with `interrupted` if it takes too long.
 pub struct Terminal {
     rt: Runtime,
     bootstrap: SocketAddr,
 }
 
-type Outcome<T> = Task<Result<T, String>>;
+/// A running command, which resolves to its output or its error message.
+type Outcome/*>CommandFuture*/<T> = Task<Result<T, String>>;
 
 impl Terminal {
     pub fn new(rt: &Runtime, bootstrap: SocketAddr) -> Self {
@@ -51,17 +56,19 @@ impl Terminal {
         }
     }
 
+    /// Runs a command that changes the cluster.
     pub fn run(&self, command: Command) -> Outcome<()> {
         let running = self.enter(async |client| change(&client, command).await);
         Box::pin(async { running.await?.map_or(Ok(()), Err) })
     }
 
-    /// `topic create`.
-    pub fn create(&self, topic: NewTopic) -> Outcome<TopicId> {
+    /// Runs `topic create`, and returns the id of the new topic.
+    pub fn create/*>create_topic*/(&self, topic: NewTopic) -> Outcome<TopicId> {
         self.enter(async |client| Ok(client.create_topics(&[topic], false).await?.remove(0).1?.id))
     }
 
-    /// What `mirror run` does for a new topic. It must be the only mirrored one.
+    /// Creates a mirror of the topic `source`, as `mirror run` does, and returns its id. It must be
+    /// the only mirrored topic.
     pub fn create_mirror(&self, topic: NewTopic, source: TopicId) -> Outcome<TopicId> {
         let target = MirrorTarget {
             revision: 0,
@@ -77,54 +84,59 @@ impl Terminal {
         })
     }
 
-    /// `topic list` and `cluster moves`: the topics that have more replicas than this, or are to get more.
-    pub fn topics_above(&self, replicas: usize) -> Outcome<Vec<String>> {
+    /// Returns the topics with a partition that has more than `replicas` replicas, or is being
+    /// reassigned to more. Uses `topic list` and `cluster moves`.
+    pub fn topics_above/*>topics_with_more_replicas*/(&self, replicas: usize) -> Outcome<Vec<String>> {
         self.enter(async move |client| {
             let mut topics = client.metadata(TopicFilter::All).await?.topics;
             let moves = client.moves().await?;
             topics.retain(|name, topic| {
-                topic.partitions.iter().any(|(index, one)| {
+                topic.partitions.iter().any(|(index, metadata)| {
                     let partition = TopicPartition::new(name, *index);
                     let moving = moves.iter().find(|moving| moving.partition == partition);
                     let added = moving.map_or(0, |moving| {
                         moving.adding.len().saturating_sub(moving.removing.len())
                     });
-                    one.replicas.len() + added > replicas
+                    metadata.replicas.len() + added > replicas
                 })
             });
             Ok(topics.into_keys().collect())
         })
     }
 
-    /// `cluster health`.
+    /// Runs `cluster health`.
     pub fn health(&self) -> Outcome<ClusterHealth> {
         self.enter(async |client| client.health().await)
     }
 
-    /// Whether `cluster may-stop` says yes.
+    /// Returns whether `cluster may-stop` allows stopping `node`, or `None` if the broker can't
+    /// determine that.
     pub fn may_stop(&self, node: NodeId) -> Outcome<Option<bool>> {
         self.enter(async move |client| {
-            Ok(client.stop_obstacles(node).await?.map(|all| all.is_empty()))
+            Ok(client.stop_obstacles(node).await?.map(|obstacles| obstacles.is_empty()))
         })
     }
 
-    /// `cluster recover`, which only lists.
+    /// Lists the partitions that have lost their quorum, as `cluster recover` does without
+    /// `--lost`.
     pub fn offline_partitions(&self) -> Outcome<Vec<LostMajority>> {
         self.enter(async |client| client.lost_majorities().await)
     }
 
-    /// One request of `cluster recover --lost`. False if the command lists again, and repeats it.
-    pub fn elect(&self, left: LostMajority) -> Outcome<bool> {
+    /// Forces a leader for one offline partition, as `cluster recover --lost` does. Returns false
+    /// if the command would have to list the partitions again and retry.
+    pub fn elect/*>force_election*/(&self, offline: LostMajority) -> Outcome<bool> {
         self.enter(async move |client| {
-            let election = match left.prospect {
-                Prospect::NoReplica => client.start_empty(&left.partition).await?,
-                _ => client.elect_unclean(&left.partition).await?,
+            let election = match offline.prospect {
+                Prospect::NoReplica => client.start_empty(&offline.partition).await?,
+                _ => client.elect_unclean(&offline.partition).await?,
             };
             Ok(election == Election::Done)
         })
     }
 
-    fn enter<T: 'static>(
+    /// Runs `body` with a new client, and interrupts it after twice the request timeout.
+    fn enter/*>execute*/<T: 'static>(
         &self,
         body: impl AsyncFnOnce(Client) -> Result<T, Error> + 'static,
     ) -> Outcome<T> {
@@ -132,14 +144,15 @@ impl Terminal {
         let rt = self.rt.clone();
         let running = command(self.rt.clone(), self.bootstrap, body);
         Box::pin(async move {
-            let ended = timeout(&rt, 2 * REQUEST_TIMEOUT, running).await;
-            ended.map_err(|_| "interrupted")?
+            let result = timeout(&rt, 2 * REQUEST_TIMEOUT, running).await;
+            result.map_err(|_| "interrupted")?
         })
     }
 }
 
-/// Gives a refusal that is no error of the client.
-async fn change(client: &Client, command: Command) -> Result<Option<String>, Error> {
+/// Sends the requests of a command. Returns the error code as text if the broker rejects a
+/// reassignment, which the client does not treat as an error.
+async fn change/*>apply_command*/(client: &Client, command: Command) -> Result<Option<String>, Error> {
     let controller = async || {
         let metadata = client.metadata(TopicFilter::All).await?;
         Ok::<_, Error>(metadata.controller.unwrap_or(NodeId(-1)))
@@ -154,15 +167,16 @@ async fn change(client: &Client, command: Command) -> Result<Option<String>, Err
                 .await?;
         }
         Command::SetReplicas(topics, count) => {
-            let mut all = Ok(());
+            // Try every topic, and report the first error.
+            let mut result = Ok(());
             for topic in topics {
-                all = all.and(client.set_replicas(&topic, count).await);
+                result = result.and(client.set_replicas(&topic, count).await);
             }
-            all?;
+            result?;
         }
         Command::Trim(topic, before) => {
-            let asked = vec![(TopicPartition::new(topic, PartitionIndex(0)), Some(before))];
-            client.delete_records(asked).await.remove(0).1?;
+            let partitions = vec![(TopicPartition::new(topic, PartitionIndex(0)), Some(before))];
+            client.delete_records(partitions).await.remove(0).1?;
         }
         Command::Reassign(name, partition_index, nodes) => {
             let partition = wire::ReassignablePartition {
@@ -182,15 +196,15 @@ async fn change(client: &Client, command: Command) -> Result<Option<String>, Err
             let reply = client
                 .call_node(controller().await?, 0..=1, &request, Duration::ZERO)
                 .await?;
-            let told: wire::AlterPartitionReassignmentsResponse<'_> = reply.read()?;
-            let partition = told
+            let response: wire::AlterPartitionReassignmentsResponse<'_> = reply.read()?;
+            let partition = response
                 .responses
                 .first()
                 .and_then(|topic| topic.partitions.first());
-            let code = partition.map_or(told.error_code, |told| told.error_code);
+            let code = partition.map_or(response.error_code, |entry| entry.error_code);
             return Ok((!code.is_none()).then(|| format!("{code:?}")));
         }
-        Command::SetNode(node, wish) => client.set_node(node, wish).await?,
+        Command::SetNode(node, target) => client.set_node(node, target).await?,
         Command::SetRole(role) => set_role(client, role).await?,
         Command::Finalize(level) => {
             let level = level as i16;
@@ -202,6 +216,7 @@ async fn change(client: &Client, command: Command) -> Result<Option<String>, Err
     Ok(None)
 }
 
+/// Sets the role of every mirrored topic.
 async fn set_role(client: &Client, role: Role) -> Result<(), Error> {
     for mut topic in client.mirrored_topics().await? {
         topic.target.role = role;

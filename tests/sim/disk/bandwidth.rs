@@ -1,18 +1,21 @@
-//! A disk's bandwidth, which all who read and write share.
+//! Models the bandwidth of a disk, which all reads and writes share.
 
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-/// One queue, first come, first served. So a flush of a few bytes waits for the large write before it.
+/// The transfer rate of a disk, modelled as one FIFO queue. A flush of a few bytes therefore waits
+/// for a large write ahead of it.
 #[derive(Clone, Copy, Debug)]
 pub struct Bandwidth {
     bytes_per_second: u64,
-    /// When all that is in the queue has been transferred.
-    free_at: Monotonic,
+    /// The time at which all queued transfers are complete.
+    free_at/*>busy_until*/: Monotonic,
 }
 
 impl Bandwidth {
+    /// Creates an idle queue with the given transfer rate.
+    ///
     /// # Panics
     /// If the rate is 0.
     pub fn new(bytes_per_second: u64) -> Self {
@@ -23,10 +26,10 @@ impl Bandwidth {
         }
     }
 
-    /// Queues a transfer, and gives the time until it is done.
+    /// Queues a transfer, and returns the time until it completes.
     pub(crate) fn transfer(&mut self, now: Monotonic, bytes: u64) -> Duration {
-        let own = Duration::from_nanos(bytes * 1_000_000_000 / self.bytes_per_second);
-        self.free_at = self.free_at.max(now) + own;
+        let transfer_time = Duration::from_nanos(bytes * 1_000_000_000 / self.bytes_per_second);
+        self.free_at = self.free_at.max(now) + transfer_time;
         self.free_at.since(now)
     }
 }
@@ -38,11 +41,11 @@ mod tests {
     #[test]
     fn transfers_wait_for_each_other_and_idle_time_is_not_saved() {
         let mut disk = Bandwidth::new(1_000_000);
-        let mut ms = |at_ms: u64, bytes| {
-            let took = disk.transfer(Monotonic(at_ms * 1_000_000), bytes);
-            took.as_millis()
+        let mut transfer_ms = |at_ms: u64, bytes| {
+            let delay = disk.transfer(Monotonic(at_ms * 1_000_000), bytes);
+            delay.as_millis()
         };
-        assert_eq!([ms(0, 10_000), ms(1, 10_000), ms(5, 0)], [10, 19, 15]);
-        assert_eq!(ms(500, 3_000), 3);
+        assert_eq!([transfer_ms(0, 10_000), transfer_ms(1, 10_000), transfer_ms(5, 0)], [10, 19, 15]);
+        assert_eq!(transfer_ms(500, 3_000), 3);
     }
 }

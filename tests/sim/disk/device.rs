@@ -1,4 +1,4 @@
-//! What a disk does, and what goes wrong on it.
+//! The operations of a simulated disk, and the faults that tests can inject into them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,79 +15,95 @@ use super::content::Content;
 use super::image::{Data, PAGE_BYTES};
 use super::tree::{Inode, Tree};
 
-/// What goes wrong on a disk while it is set. Rates are in a million operations.
+/// The faults that are currently injected into a disk. Rates are per million operations.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DiskFaults {
-    /// EIO.
+    /// The rate at which reads fail with EIO.
     pub read_errors_ppm: u32,
-    /// EIO; any of the sectors may have been written.
+    /// The rate at which writes fail with EIO. A failed write may have changed any of its sectors.
     pub write_errors_ppm: u32,
-    /// EIO of a flush or of a commit.
+    /// The rate at which flushes and commits fail with EIO.
     pub flush_errors_ppm: u32,
-    /// Every operation takes this many times as long; 0 counts as 1.
+    /// The factor by which every operation is slowed down. 0 counts as 1.
     pub slowness: u32,
-    /// All files together, in bytes; ENOSPC beyond. None is 1 TiB.
+    /// The maximum total size of all files. Writes beyond it fail with ENOSPC. `None` means 1 TiB.
     pub capacity_bytes: Option<u64>,
-    /// So many more seem to be free: a quota keeps them from this process.
+    /// Additional bytes that are reported as free but can't be used, as under a quota.
     pub withheld_bytes: u64,
-    /// The file system is so much larger, and files of other programs fill that part.
+    /// Additional bytes in the reported size of the file system, which the files of other programs
+    /// occupy.
     pub foreign_bytes: u64,
-    /// This operation fails once, at its n-th time.
-    pub breaks: Option<(Site, u64)>,
-    /// A disk that lies: a commit or a flush returns Ok at once and keeps nothing.
-    pub forgets_flushes: bool,
+    /// Fails a single operation: the n-th one from this call site, counted from 1.
+    pub breaks/*>fail_at*/: Option<(Site, u64)>,
+    /// Whether commits and flushes report success without making anything durable.
+    pub forgets_flushes/*>ignores_flushes*/: bool,
 }
 
-/// An operation, and the line of code that asks for it.
+/// A kind of disk operation, and the source line that issues it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Site {
+pub struct Site/*>DiskCallSite*/ {
+    /// The name of the operation, such as `write` or `flush`.
     pub operation: &'static str,
+    /// The path of the source file.
     pub file: &'static str,
     pub line: u32,
 }
 
 impl Site {
-    pub(crate) fn new(operation: &'static str, at: &'static Location<'static>) -> Self {
+    pub(crate) fn new(operation: &'static str, caller: &'static Location<'static>) -> Self {
         Self {
             operation,
-            file: at.file(),
-            line: at.line(),
+            file: caller.file(),
+            line: caller.line(),
         }
     }
 }
 
-const CAPACITY_BYTES: u64 = 1 << 40;
+const CAPACITY_BYTES/*>DEFAULT_CAPACITY_BYTES*/: u64 = 1 << 40;
 
+// Linux error numbers.
+const EIO: i32 = 5;
+const ENOSPC: i32 = 28;
+
+/// The simulated disk of one host: its file system, its speed and its injected faults.
 pub struct Disk {
     pub(super) tree: Tree,
-    /// By inode; folders have none. Kept until the power goes, for a name may come back with it.
+    /// The content of each regular file, by inode. An unlinked file is kept until the next power
+    /// loss, which may bring its name back.
     pub(super) files: BTreeMap<u64, Content>,
     pub faults: DiskFaults,
-    /// None gives each operation 2 GB/s of its own, however many are under way.
+    /// The bandwidth that all operations share. With `None`, each operation transfers 2 GB/s,
+    /// however many are in flight.
     pub bandwidth: Option<Bandwidth>,
-    /// Cuts off the outliers: one operation in a hundred takes up to twenty times as long as others, which hides a p99.
+    /// An upper bound on the random latency. Without it, one operation in a hundred takes up to
+    /// twenty times as long as the others, which dominates a p99.
     pub latency_max: Option<Duration>,
-    /// Replaces the random time of each operation: see [`super::DiskProfile`].
+    /// A fixed flush latency that replaces the random latencies. See [`super::DiskProfile`].
     pub(crate) flush_time: Option<Duration>,
-    /// When each of the threads that serve it is free. An operation waits for the first one. Empty if none has to.
+    /// The time at which each I/O thread becomes free. An operation waits for the earliest one. If
+    /// the list is empty, concurrency is unlimited.
     pub threads: Vec<Monotonic>,
-    /// Its file system needs space for its own records, as a thin volume or one that copies on write does. So without
-    /// a free byte, half of the flushes and renames fail with ENOSPC.
+    /// Whether the file system needs free space for its own metadata, as on a thin or copy-on-write
+    /// volume. If such a disk is full, half of the flushes and renames fail with ENOSPC.
     pub is_thin: bool,
-    /// Writes and flushes of files below these folders don't happen while they are listed here.
-    pub held: Vec<PathBuf>,
-    /// All that it was asked to write.
+    /// Directories below which writes and flushes of files hang, for as long as they are listed
+    /// here.
+    pub held/*>stalled_dirs*/: Vec<PathBuf>,
+    /// The total size of all writes submitted to this disk.
     pub written_bytes: u64,
-    /// What files that are opened from now on ask for, in bytes: a power of two, 4096 or more.
+    /// The direct I/O alignment in bytes for files that are opened from now on. A power of two, at
+    /// least 4096.
     pub alignment: u32,
-    /// Who has a file open for writing, by inode: the host's life, and what is gone when it is closed.
-    writers: BTreeMap<u64, (u64, Weak<()>)>,
-    /// How often each was asked for, until nothing breaks any more.
-    pub sites: BTreeMap<Site, u64>,
-    /// From here on `breaks` is without effect.
-    pub is_past_breaking: bool,
-    /// The fault `breaks` has happened.
-    pub has_broken: bool,
+    /// The write lock of each inode: the generation of the owning process, and a token that is
+    /// dropped when the file is closed.
+    writers/*>write_locks*/: BTreeMap<u64, (u64, Weak<()>)>,
+    /// The number of operations per call site. Counting stops when [`Disk::is_past_breaking`] is
+    /// set.
+    pub sites/*>call_counts*/: BTreeMap<Site, u64>,
+    /// Whether the single failure in [`DiskFaults::breaks`] is disabled from now on.
+    pub is_past_breaking/*>is_failure_disarmed*/: bool,
+    /// Whether the single failure in [`DiskFaults::breaks`] has occurred.
+    pub has_broken/*>has_injected_failure*/: bool,
 }
 
 impl Default for Disk {
@@ -113,31 +129,36 @@ impl Default for Disk {
 }
 
 impl Disk {
-    /// Counts an operation; true if it is the one that breaks.
-    pub(crate) fn visit(&mut self, site: Site) -> bool {
+    /// Counts an operation from `site`. Returns whether it is the one that must fail.
+    pub(crate) fn visit/*>count_call*/(&mut self, site: Site) -> bool {
         if self.is_past_breaking {
             return false;
         }
         let count = self.sites.entry(site).or_default();
         *count += 1;
-        let breaks = self.faults.breaks == Some((site, *count));
-        self.has_broken |= breaks;
-        breaks
+        let must_fail = self.faults.breaks == Some((site, *count));
+        self.has_broken |= must_fail;
+        must_fail
     }
 
-    pub(crate) fn holds_up(&self, file: Inode) -> bool {
-        let mut held = self.held.iter().flat_map(|top| self.tree.walk_below(top));
-        held.any(|(_, inode)| inode == file)
+    /// Returns whether writes to `file` hang because it is below one of [`Disk::held`].
+    pub(crate) fn holds_up/*>is_stalled*/(&self, file: Inode) -> bool {
+        let mut stalled = self.held.iter().flat_map(|dir| self.tree.walk_below(dir));
+        stalled.any(|(_, inode)| inode == file)
     }
 
+    /// Returns whether no directory entry refers to `file`.
     pub(crate) fn is_unlinked(&self, file: Inode) -> bool {
         self.tree.named().all(|inode| inode.0 != file.0)
     }
 
-    fn file(&mut self, inode: Inode) -> &mut Content {
+    /// Returns the content of a file, which is created empty on first use.
+    fn file/*>content_mut*/(&mut self, inode: Inode) -> &mut Content {
         self.files.entry(inode.0).or_default()
     }
 
+    /// Looks up or creates the file at `path`, depending on `mode`. Creating a file on a full disk
+    /// fails with ENOSPC.
     pub(crate) fn open(&mut self, path: &Path, mode: OpenMode) -> io::Result<Inode> {
         if mode == OpenMode::CreateNew {
             if self.free_bytes() == 0 {
@@ -153,35 +174,41 @@ impl Disk {
         }
     }
 
-    /// Locks a file for one that writes, as the runtimes do.
+    /// Locks a file for writing, as the real runtimes do. The lock is held until the returned token
+    /// is dropped or the process ends.
     ///
     /// # Errors
-    /// If another of this life has it.
-    pub(crate) fn lock(&mut self, inode: Inode, life: u64) -> io::Result<Arc<()>> {
-        let known = self.writers.get(&inode.0);
-        if known.is_some_and(|(of, writer)| *of == life && writer.strong_count() > 0) {
-            let held = "the file is open for writing elsewhere";
-            return Err(io::Error::new(io::ErrorKind::ResourceBusy, held));
+    /// If the process of this `generation` already holds the lock.
+    pub(crate) fn lock(&mut self, inode: Inode, generation: u64) -> io::Result<Arc<()>> {
+        let existing = self.writers.get(&inode.0);
+        if existing.is_some_and(|(owner, token)| *owner == generation && token.strong_count() > 0) {
+            let message = "the file is open for writing elsewhere";
+            return Err(io::Error::new(io::ErrorKind::ResourceBusy, message));
         }
-        let writer = Arc::new(());
+        let token = Arc::new(());
         self.writers
-            .insert(inode.0, (life, Arc::downgrade(&writer)));
-        Ok(writer)
+            .insert(inode.0, (generation, Arc::downgrade(&token)));
+        Ok(token)
     }
 
-    pub(crate) fn bytes(&mut self, inode: Inode) -> u64 {
+    /// Returns the visible length of a file in bytes.
+    pub(crate) fn bytes/*>file_len*/(&mut self, inode: Inode) -> u64 {
         self.file(inode).now().bytes()
     }
 
-    pub(crate) fn read(&mut self, inode: Inode, position: u64, room: usize) -> Vec<u8> {
-        self.file(inode).now().read(position, room)
+    /// Reads up to `bytes_max` bytes of a file, starting at `position`.
+    pub(crate) fn read(&mut self, inode: Inode, position: u64, bytes_max: usize) -> Vec<u8> {
+        self.file(inode).now().read(position, bytes_max)
     }
 
-    /// The number up to which a flush that begins now keeps what was written.
-    pub(crate) fn completed(&mut self, inode: Inode) -> u64 {
+    /// Returns the sequence number of the file's last change. A flush that begins now covers all
+    /// changes through that number.
+    pub(crate) fn completed/*>last_sequence*/(&mut self, inode: Inode) -> u64 {
         self.file(inode).completed()
     }
 
+    /// Writes `data` to a file, without making it durable.
+    ///
     /// # Errors
     /// ENOSPC, after a short write of the pages that fit.
     pub(crate) fn write(&mut self, inode: Inode, data: Data) -> io::Result<()> {
@@ -190,12 +217,16 @@ impl Disk {
         Ok(())
     }
 
-    pub(crate) fn write_some(&mut self, inode: Inode, data: &Data, random: &mut Random) {
+    /// Applies a random part of a failed or interrupted write. Does nothing if the write does not
+    /// fit on the disk.
+    pub(crate) fn write_some/*>write_partially*/(&mut self, inode: Inode, data: &Data, random: &mut Random) {
         if self.grow(inode, data.end).is_ok() {
             self.file(inode).write_some(data, random);
         }
     }
 
+    /// Writes `data` to a file, and makes only this write durable.
+    ///
     /// # Errors
     /// ENOSPC, after a short write of the pages that fit.
     pub(crate) fn commit(&mut self, inode: Inode, data: &Data) -> io::Result<()> {
@@ -204,21 +235,27 @@ impl Disk {
         Ok(())
     }
 
-    pub(crate) fn set_bytes(&mut self, inode: Inode, bytes: u64) -> io::Result<()> {
+    /// Truncates or extends a file. Fails with ENOSPC if the new length does not fit.
+    pub(crate) fn set_bytes/*>set_len*/(&mut self, inode: Inode, bytes: u64) -> io::Result<()> {
         self.grow(inode, bytes)?;
         self.file(inode).set_bytes(bytes);
         Ok(())
     }
 
-    pub(crate) fn flush(&mut self, inode: Inode, upto: u64) {
-        self.file(inode).flush(upto);
+    /// Makes the changes of a file durable whose sequence number is at most `through`.
+    pub(crate) fn flush(&mut self, inode: Inode, through: u64) {
+        self.file(inode).flush(through);
     }
 
-    pub(crate) fn flush_in_vain(&mut self, inode: Inode, upto: u64, random: &mut Random) {
-        self.file(inode).flush_in_vain(upto, random);
+    /// Simulates a failed flush: a random part of the covered changes becomes durable, and the rest
+    /// never will.
+    pub(crate) fn flush_in_vain/*>fail_flush*/(&mut self, inode: Inode, through: u64, random: &mut Random) {
+        self.file(inode).flush_in_vain(through, random);
     }
 
-    fn fit(&mut self, inode: Inode, data: &Data) -> io::Result<()> {
+    /// Checks that `data` fits on the disk. If not, writes the pages that fit and fails with
+    /// ENOSPC.
+    fn fit/*>check_space_or_write_short*/(&mut self, inode: Inode, data: &Data) -> io::Result<()> {
         self.grow(inode, data.end).inspect_err(|_| {
             if let Some(short) = data.before(self.bytes(inode) + self.free_bytes()) {
                 self.file(inode).write(short);
@@ -226,8 +263,9 @@ impl Disk {
         })
     }
 
-    /// Whether the file system finds room for its own records.
-    pub(crate) fn allocate(&self, random: &mut Random) -> io::Result<()> {
+    /// Simulates an allocation for the file system's own metadata. On a full thin disk, half of
+    /// these fail with ENOSPC.
+    pub(crate) fn allocate/*>allocate_metadata*/(&self, random: &mut Random) -> io::Result<()> {
         let is_full =
             self.is_thin && self.faults.capacity_bytes.is_some() && self.free_bytes() == 0;
         if is_full && random.chance(500) {
@@ -237,42 +275,45 @@ impl Disk {
         }
     }
 
-    /// How long an operation takes that holds a thread for `busy`, with its wait for that thread.
-    pub(crate) fn serve(&mut self, now: Monotonic, busy: Duration) -> Duration {
-        self.threads.iter_mut().min().map_or(busy, |free| {
-            *free = now.max(*free) + busy;
-            free.since(now)
+    /// Occupies the first free I/O thread for `service_time`. Returns the time until the operation
+    /// completes, including the wait for that thread.
+    pub(crate) fn serve/*>occupy_thread*/(&mut self, now: Monotonic, service_time: Duration) -> Duration {
+        self.threads.iter_mut().min().map_or(service_time, |free_at| {
+            *free_at = now.max(*free_at) + service_time;
+            free_at.since(now)
         })
     }
 
-    /// Leaves at most so many bytes free.
+    /// Reduces the capacity so that at most `free_bytes` remain free.
     pub fn shrink(&mut self, free_bytes: u64) {
         let capacity_bytes = self.faults.capacity_bytes.unwrap_or(CAPACITY_BYTES);
         self.faults.capacity_bytes =
             Some(capacity_bytes - self.free_bytes().saturating_sub(free_bytes));
     }
 
-    /// Whether there is room for a file to have this length.
-    fn grow(&mut self, inode: Inode, bytes: u64) -> io::Result<()> {
-        let more = bytes.saturating_sub(self.bytes(inode));
-        if self.faults.capacity_bytes.is_some() && more > 0 && more > self.free_bytes() {
+    /// Fails with ENOSPC if the file can't grow to a length of `bytes`.
+    fn grow/*>check_space*/(&mut self, inode: Inode, bytes: u64) -> io::Result<()> {
+        let growth = bytes.saturating_sub(self.bytes(inode));
+        if self.faults.capacity_bytes.is_some() && growth > 0 && growth > self.free_bytes() {
             return Err(full());
         }
         Ok(())
     }
 
+    /// Returns the free bytes that the process can actually use.
     fn free_bytes(&self) -> u64 {
         let space = self.space();
         space.free_bytes - self.faults.withheld_bytes
     }
 
+    /// Returns the free and total bytes that the file system reports. Files occupy whole pages.
     pub(crate) fn space(&self) -> Space {
         let total_bytes = self.faults.capacity_bytes.unwrap_or(CAPACITY_BYTES);
-        let page = PAGE_BYTES as u64;
-        let named = self.tree.named();
-        let used: u64 = named
+        let page_bytes = PAGE_BYTES as u64;
+        let linked = self.tree.named();
+        let used: u64 = linked
             .filter_map(|inode| self.files.get(&inode.0))
-            .map(|content| content.now().bytes().next_multiple_of(page))
+            .map(|content| content.now().bytes().next_multiple_of(page_bytes))
             .sum();
         Space {
             free_bytes: total_bytes.saturating_sub(used) + self.faults.withheld_bytes,
@@ -293,6 +334,7 @@ impl Disk {
         self.tree.create_dir_all(path)
     }
 
+    /// Removes a directory tree, but stops after `limit` entries to simulate an interruption.
     pub(crate) fn remove_dir_all(&mut self, path: &Path, limit: usize) -> io::Result<()> {
         self.tree.remove_dir_all(path, limit)
     }
@@ -311,30 +353,33 @@ impl Disk {
         Ok(entries.collect())
     }
 
-    /// The next power loss keeps nothing of the writes so far that no flush has covered.
+    /// Makes the next power loss discard all writes that are unflushed at this moment.
     pub fn lose_unflushed(&mut self) {
         self.files.values_mut().for_each(Content::lose_unflushed);
     }
 
-    /// Of the disk alone: no process may use it meanwhile.
+    /// Simulates a power loss of the disk alone: a random part of the unflushed changes is lost. No
+    /// process may be using the disk.
     pub fn power_loss(&mut self, random: &mut Random) {
         self.tree.power_loss(random);
-        let named: Vec<u64> = self.tree.walk().iter().map(|(_, i)| i.0).collect();
-        self.files.retain(|inode, _| named.contains(inode));
+        let linked: Vec<u64> = self.tree.walk().iter().map(|(_, i)| i.0).collect();
+        self.files.retain(|inode, _| linked.contains(inode));
         for content in self.files.values_mut() {
             content.power_loss(random);
         }
     }
 
-    /// An empty disk takes this one's place, while no process uses it.
+    /// Erases all files, as if the disk were replaced by an empty one. No process may be using the
+    /// disk.
     pub fn replace(&mut self) {
         (self.tree, self.files) = (Tree::default(), BTreeMap::new());
     }
 
-    /// A person deletes a file, or a folder with all in it. No power loss brings it back.
+    /// Durably deletes a file or a directory tree, as an operator would. A power loss does not
+    /// bring it back.
     ///
     /// # Errors
-    /// If there is nothing of that name.
+    /// If `path` does not exist.
     pub fn delete(&mut self, path: &Path) -> io::Result<()> {
         if self.tree.is_dir(self.tree.find(path)?) {
             self.tree.remove_dir_all(path, usize::MAX)?
@@ -344,10 +389,10 @@ impl Disk {
         self.tree.sync_dir(path.parent().unwrap_or(path))
     }
 
-    /// Every file, with its length, sorted by path.
+    /// Returns the path and length of every file, sorted by path.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
-        let named = self.tree.walk();
-        let files = named
+        let entries = self.tree.walk();
+        let files = entries
             .into_iter()
             .filter(|(_, inode)| !self.tree.is_dir(*inode))
             .map(|(path, inode)| {
@@ -357,36 +402,39 @@ impl Disk {
         files.collect()
     }
 
-    /// A file's bytes as they are read now; None without such a file.
+    /// Returns the visible bytes of a file, without latency or injected errors. Returns `None` if
+    /// the file does not exist.
     pub fn peek(&self, path: &Path) -> Option<Vec<u8>> {
         let inode = self.tree.find(path).ok()?;
-        let now = self.files.get(&inode.0)?.now();
-        Some(now.read(0, now.bytes() as usize))
+        let visible = self.files.get(&inode.0)?.now();
+        Some(visible.read(0, visible.bytes() as usize))
     }
 
-    /// As after a failed flush: the file has this length until the power goes, and no flush makes it durable.
+    /// Extends a file as if a flush had failed: the length is visible until a power loss, and no
+    /// flush makes it durable.
     ///
     /// # Errors
-    /// If there is nothing of that name.
+    /// If `path` does not exist.
     pub fn extend_without_flush(&mut self, path: &Path, bytes: u64) -> io::Result<()> {
         let inode = self.tree.find(path)?;
         self.file(inode).extend_without_flush(bytes);
         Ok(())
     }
 
-    /// Flips the bits of `mask` in one byte of a file, on the medium. Nothing behind its end.
-    pub fn flip(&mut self, path: &Path, position: u64, mask: u8) {
+    /// Durably flips the bits of `mask` in one byte of a file. Does nothing if the file or the
+    /// position does not exist.
+    pub fn flip/*>flip_bits*/(&mut self, path: &Path, position: u64, mask: u8) {
         if let Ok(inode) = self.tree.find(path) {
             self.file(inode).flip(position, mask);
         }
     }
 }
 
-fn full() -> io::Error {
-    io::Error::from_raw_os_error(28)
+fn full/*>no_space_error*/() -> io::Error {
+    io::Error::from_raw_os_error(ENOSPC)
 }
 
-/// EIO, as an injected fault.
-pub(crate) fn broken() -> io::Error {
-    io::Error::from_raw_os_error(5)
+/// Returns EIO, the error of an injected disk fault.
+pub(crate) fn broken/*>injected_io_error*/() -> io::Error {
+    io::Error::from_raw_os_error(EIO)
 }

@@ -1,4 +1,4 @@
-//! What the disk keeps and what it may lose.
+//! Tests what the simulated disk keeps after a power loss, and what it may lose.
 
 use std::path::Path;
 
@@ -8,11 +8,13 @@ use corelog_rt::OpenMode;
 use super::image::PAGE_BYTES;
 use super::*;
 
-fn data(page: u64, byte: u8, pages: usize) -> Data {
-    Data::new(page * PAGE_BYTES as u64, &vec![byte; pages * PAGE_BYTES])
+/// Returns a write of `page_count` pages that are filled with `byte`.
+fn data(first_page: u64, byte: u8, page_count: usize) -> Data {
+    Data::new(first_page * PAGE_BYTES as u64, &vec![byte; page_count * PAGE_BYTES])
 }
 
-fn fresh() -> (Disk, Inode) {
+/// Returns a disk with the empty file `/d/f`, whose name is durable.
+fn fresh/*>disk_with_file*/() -> (Disk, Inode) {
     let mut disk = Disk::default();
     disk.create_dir_all(Path::new("/d")).unwrap();
     let file = disk.open(Path::new("/d/f"), OpenMode::CreateNew).unwrap();
@@ -21,8 +23,9 @@ fn fresh() -> (Disk, Inode) {
     (disk, file)
 }
 
-/// What each page's bytes can be after power loss, over many seeds, in sectors.
-fn outcomes(prepare: impl Fn(&mut Disk, Inode)) -> Vec<Vec<u8>> {
+/// Runs `prepare` and then a power loss for each of many seeds. Returns the file's content after
+/// each run.
+fn outcomes/*>contents_after_power_loss*/(prepare: impl Fn(&mut Disk, Inode)) -> Vec<Vec<u8>> {
     (0..300)
         .map(|seed| {
             let (mut disk, file) = fresh();
@@ -35,27 +38,27 @@ fn outcomes(prepare: impl Fn(&mut Disk, Inode)) -> Vec<Vec<u8>> {
 
 #[test]
 fn flushed_bytes_stay() {
-    let all = outcomes(|disk, file| {
+    let contents = outcomes(|disk, file| {
         disk.write(file, data(0, 1, 3)).unwrap();
-        let upto = disk.completed(file);
-        disk.flush(file, upto);
+        let through = disk.completed(file);
+        disk.flush(file, through);
     });
-    assert!(all.iter().all(|bytes| *bytes == vec![1; 3 * PAGE_BYTES]));
+    assert!(contents.iter().all(|bytes| *bytes == vec![1; 3 * PAGE_BYTES]));
 }
 
 #[test]
 fn unflushed_bytes_are_kept_dropped_and_torn() {
-    let all = outcomes(|disk, file| {
+    let contents = outcomes(|disk, file| {
         disk.commit(file, &data(0, 1, 2)).unwrap();
         disk.write(file, data(0, 2, 2)).unwrap();
     });
     let count = |byte: u8| {
-        let whole = vec![byte; 2 * PAGE_BYTES];
-        all.iter().filter(|bytes| **bytes == whole).count()
+        let uniform = vec![byte; 2 * PAGE_BYTES];
+        contents.iter().filter(|bytes| **bytes == uniform).count()
     };
     assert!(count(1) > 30 && count(2) > 30, "dropped, kept");
     assert!(count(1) + count(2) < 270, "torn");
-    for bytes in &all {
+    for bytes in &contents {
         assert_eq!(bytes.len(), 2 * PAGE_BYTES);
         for sector in bytes.chunks(512) {
             assert!(
@@ -68,88 +71,89 @@ fn unflushed_bytes_are_kept_dropped_and_torn() {
 
 #[test]
 fn a_later_write_may_survive_an_earlier_one() {
-    let all = outcomes(|disk, file| {
+    let contents = outcomes(|disk, file| {
         disk.commit(file, &data(0, 0, 2)).unwrap();
         disk.write(file, data(0, 1, 1)).unwrap();
         disk.write(file, data(1, 2, 1)).unwrap();
     });
     let first = vec![0; PAGE_BYTES];
     let second = vec![2; PAGE_BYTES];
-    assert!(all.contains(&[first, second].concat()));
+    assert!(contents.contains(&[first, second].concat()));
 }
 
 #[test]
 fn a_commit_keeps_its_own_bytes_only_and_they_are_not_undone() {
-    let all = outcomes(|disk, file| {
+    let contents = outcomes(|disk, file| {
         disk.write(file, data(0, 1, 2)).unwrap();
         disk.commit(file, &data(1, 2, 1)).unwrap();
     });
-    for bytes in &all {
+    for bytes in &contents {
         assert_eq!(bytes.len(), 2 * PAGE_BYTES, "the length covers a commit");
         assert!(bytes[PAGE_BYTES..].iter().all(|b| *b == 2));
     }
-    assert!(all.iter().any(|bytes| bytes[0] == 0));
-    assert!(all.iter().any(|bytes| bytes[0] == 1));
+    assert!(contents.iter().any(|bytes| bytes[0] == 0));
+    assert!(contents.iter().any(|bytes| bytes[0] == 1));
 }
 
 #[test]
 fn a_flush_covers_only_what_was_completed_before_it_began() {
-    let all = outcomes(|disk, file| {
+    let contents = outcomes(|disk, file| {
         disk.write(file, data(0, 1, 1)).unwrap();
-        let upto = disk.completed(file);
+        let through = disk.completed(file);
         disk.write(file, data(0, 2, 1)).unwrap();
-        disk.flush(file, upto);
+        disk.flush(file, through);
     });
-    assert!(all.iter().any(|b| b.contains(&1)), "the second is not kept");
-    assert!(all.iter().all(|b| b.iter().all(|b| *b == 1 || *b == 2)));
+    assert!(contents.iter().any(|b| b.contains(&1)), "the second is not kept");
+    assert!(contents.iter().all(|b| b.iter().all(|b| *b == 1 || *b == 2)));
 }
 
 #[test]
-fn a_failed_flush_is_not_made_good_by_the_next() {
-    let all = outcomes(|disk, file| {
+fn a_failed_flush_is_not_made_good_by_the_next/*>a_failed_flush_is_not_repaired_by_the_next*/() {
+    let contents = outcomes(|disk, file| {
         disk.commit(file, &data(0, 1, 1)).unwrap();
         disk.write(file, data(0, 2, 1)).unwrap();
-        let upto = disk.completed(file);
-        disk.flush_in_vain(file, upto, &mut Random::new(4));
-        let upto = disk.completed(file);
-        disk.flush(file, upto);
-        assert_eq!(disk.read(file, 0, 1), [2], "what is read is the new");
+        let through = disk.completed(file);
+        disk.flush_in_vain(file, through, &mut Random::new(4));
+        let through = disk.completed(file);
+        disk.flush(file, through);
+        assert_eq!(disk.read(file, 0, 1), [2], "reads see the new data");
     });
-    let same = all.iter().all(|bytes| *bytes == all[0]);
-    assert!(same && all[0].contains(&1), "decided by the failed flush");
+    let same = contents.iter().all(|bytes| *bytes == contents[0]);
+    assert!(same && contents[0].contains(&1), "decided by the failed flush");
 }
 
 #[test]
-fn a_cut_is_durable_after_a_flush() {
-    let cut = |flushed: bool| {
+fn a_cut_is_durable_after_a_flush/*>a_truncation_is_durable_after_a_flush*/() {
+    let truncate = |flushed: bool| {
         outcomes(move |disk, file| {
             disk.commit(file, &data(0, 1, 2)).unwrap();
             disk.set_bytes(file, 100).unwrap();
             if flushed {
-                let upto = disk.completed(file);
-                disk.flush(file, upto);
+                let through = disk.completed(file);
+                disk.flush(file, through);
             }
         })
     };
-    assert!(cut(true).iter().all(|bytes| *bytes == vec![1; 100]));
-    let open = cut(false);
-    assert!(open.iter().any(|bytes| bytes.len() == 100));
-    assert!(open.iter().any(|bytes| bytes.len() == 2 * PAGE_BYTES));
+    assert!(truncate(true).iter().all(|bytes| *bytes == vec![1; 100]));
+    let unflushed = truncate(false);
+    assert!(unflushed.iter().any(|bytes| bytes.len() == 100));
+    assert!(unflushed.iter().any(|bytes| bytes.len() == 2 * PAGE_BYTES));
 }
 
 #[test]
-fn names_are_durable_after_a_flush_of_their_folder() {
+fn names_are_durable_after_a_flush_of_their_folder/*>names_are_durable_after_a_flush_of_their_directory*/() {
+    // Counts the runs after which neither name, only `f`, only `g`, or both names exist.
     let survives = |prepare: &dyn Fn(&mut Disk)| {
-        let mut seen = [0; 4];
+        let mut counts = [0; 4];
         for seed in 0..200 {
             let (mut disk, file) = fresh();
             disk.commit(file, &data(0, 1, 1)).unwrap();
             prepare(&mut disk);
             disk.power_loss(&mut Random::new(seed));
-            let there = |name| disk.peek(Path::new(name)).is_some();
-            seen[usize::from(there("/d/f")) + 2 * usize::from(there("/d/g"))] += 1;
+            let exists = |name| disk.peek(Path::new(name)).is_some();
+            counts[usize::from(exists("/d/f")) + 2 * usize::from(exists("/d/g"))] += 1;
         }
-        seen
+        counts
     };
     let f = Path::new("/d/f");
     let g = Path::new("/d/g");
@@ -164,7 +168,7 @@ fn names_are_durable_after_a_flush_of_their_folder() {
         disk.rename(f, g).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
     });
-    assert!(elsewhere[1] > 0, "another folder's flush keeps nothing");
+    assert!(elsewhere[1] > 0, "flushing another directory has no effect");
     let removed = survives(&|disk| disk.remove_file(f).unwrap());
     assert!(removed[0] > 0 && removed[1] > 0);
 }
@@ -188,7 +192,7 @@ fn a_full_disk_writes_only_what_fits() {
 }
 
 #[test]
-fn flips_are_on_the_medium() {
+fn flips_are_on_the_medium/*>bit_flips_survive_a_power_loss*/() {
     let (mut disk, file) = fresh();
     disk.commit(file, &data(0, 1, 1)).unwrap();
     disk.flip(Path::new("/d/f"), 7, 0x80);

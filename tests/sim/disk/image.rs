@@ -1,24 +1,26 @@
-//! The bytes of a file, in shared pages.
+//! Stores the bytes of a file in reference-counted pages, so that clones are cheap.
 
 use std::rc::Rc;
 
 use corelog_base::Random;
 
+/// The unit in which simulated files are stored and allocated.
 pub(crate) const PAGE_BYTES: usize = 4096;
-/// What a disk writes atomically.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
-const SECTORS: usize = PAGE_BYTES / SECTOR_BYTES;
+const SECTORS/*>SECTORS_PER_PAGE*/: usize = PAGE_BYTES / SECTOR_BYTES;
 
-/// None is a page of zeros.
+/// An immutable, shared page of a file. `None` is a page of zeros.
 pub(crate) type Page = Option<Rc<[u8; PAGE_BYTES]>>;
 
-fn page_of(bytes: &[u8]) -> Page {
+/// Copies up to one page of bytes into a [`Page`], padded with zeros.
+fn page_of/*>page_from_bytes*/(bytes: &[u8]) -> Page {
     // A comparison of slices is many times faster than a loop over bytes.
     if *bytes == [0; PAGE_BYTES][..bytes.len()] {
         return None;
     }
     if bytes.len() == PAGE_BYTES {
-        // One copy, straight to the heap.
+        // Copy directly to the heap, without an array on the stack.
         return Rc::<[u8]>::from(bytes).try_into().ok();
     }
     let mut page = [0; PAGE_BYTES];
@@ -26,30 +28,34 @@ fn page_of(bytes: &[u8]) -> Page {
     Some(Rc::new(page))
 }
 
-/// Bytes to be written: whole pages, but for the end of a small file.
+/// The position and bytes of one write. It consists of whole pages, except at the end of a small
+/// file.
 #[derive(Clone)]
-pub(crate) struct Data {
-    /// Page numbers ascend.
+pub(crate) struct Data/*>WriteData*/ {
+    /// The pages with their indexes in the file, in ascending order.
     pub(crate) pages: Vec<(usize, Page)>,
-    /// The position after the last byte.
+    /// The file position after the last byte.
     pub(crate) end: u64,
 }
 
 impl Data {
+    /// Splits a write of `bytes` at `position` into pages.
+    ///
     /// # Panics
-    /// If `position` is not a multiple of the page.
+    /// If `position` is not a multiple of the page size.
     pub(crate) fn new(position: u64, bytes: &[u8]) -> Self {
         assert_eq!(position % PAGE_BYTES as u64, 0, "direct I/O is aligned");
-        let first = (position / PAGE_BYTES as u64) as usize;
+        let first_page = (position / PAGE_BYTES as u64) as usize;
         let pages = bytes.chunks(PAGE_BYTES).map(page_of);
         Self {
-            pages: (first..).zip(pages).collect(),
+            pages: (first_page..).zip(pages).collect(),
             end: position + bytes.len() as u64,
         }
     }
 
-    /// The whole pages before this position, if there are some.
-    pub(crate) fn before(&self, position: u64) -> Option<Self> {
+    /// Returns the whole pages of this write that lie before `position`, or `None` if there are
+    /// none.
+    pub(crate) fn before/*>pages_before*/(&self, position: u64) -> Option<Self> {
         let count = (position / PAGE_BYTES as u64) as usize;
         let pages = Vec::from_iter(
             self.pages
@@ -61,20 +67,22 @@ impl Data {
         Some(Self { pages, end })
     }
 
-    /// Only the first pages, as many as `keep`.
-    fn cut(&mut self, keep: usize) {
-        self.pages.truncate(keep);
+    /// Keeps only the first `count` pages.
+    fn cut/*>truncate_pages*/(&mut self, count: usize) {
+        self.pages.truncate(count);
     }
 }
 
+/// One version of a file's bytes. Clones share their pages.
 #[derive(Clone, Default)]
-pub(crate) struct Image {
+pub(crate) struct Image/*>FileImage*/ {
+    /// The pages by index. Missing pages at the end read as zeros.
     pages: Vec<Page>,
-    bytes: u64,
+    bytes/*>len_bytes*/: u64,
 }
 
 impl Image {
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes/*>len_bytes*/(&self) -> u64 {
         self.bytes
     }
 
@@ -82,22 +90,23 @@ impl Image {
         self.pages.get(index).cloned().flatten()
     }
 
-    fn put(&mut self, index: usize, page: Page) {
+    fn put/*>set_page*/(&mut self, index: usize, page: Page) {
         if index >= self.pages.len() {
             self.pages.resize(index + 1, None);
         }
         self.pages[index] = page;
     }
 
-    /// Changes pages; the length stays.
-    pub(crate) fn put_all(&mut self, data: &Data) {
+    /// Writes all pages of `data`. The length of the file does not change.
+    pub(crate) fn put_all/*>write_pages*/(&mut self, data: &Data) {
         for (index, page) in &data.pages {
             self.put(*index, page.clone());
         }
     }
 
-    /// What a write that is interrupted leaves: nothing, all, a beginning, or a mixture of sectors.
-    pub(crate) fn put_some(&mut self, data: &Data, random: &mut Random) {
+    /// Writes what an interrupted write might leave: nothing, everything, a prefix, or a random
+    /// subset of the sectors.
+    pub(crate) fn put_some/*>write_pages_partially*/(&mut self, data: &Data, random: &mut Random) {
         match random.below(10) {
             0..=2 => {}
             3..=5 => self.put_all(data),
@@ -106,13 +115,15 @@ impl Image {
                 data.cut(random.below(data.pages.len() as u64 + 1) as usize);
                 self.put_all(&data);
             }
+            // A torn write, of which most, few or half of the sectors survive.
             7 => self.put_torn(data, random, |random| random.chance(930)),
             8 => self.put_torn(data, random, |random| random.chance(70)),
             _ => self.put_torn(data, random, |random| random.chance(500)),
         }
     }
 
-    fn put_torn(
+    /// Writes only those sectors of `data` for which `survives` returns true.
+    fn put_torn/*>write_torn*/(
         &mut self,
         data: &Data,
         random: &mut Random,
@@ -134,8 +145,8 @@ impl Image {
         }
     }
 
-    /// Cuts, or extends with zeros.
-    pub(crate) fn set_bytes(&mut self, bytes: u64) {
+    /// Truncates the file, or extends it with zeros.
+    pub(crate) fn set_bytes/*>set_len*/(&mut self, bytes: u64) {
         if bytes < self.bytes {
             self.bytes = bytes;
             self.clip();
@@ -143,41 +154,43 @@ impl Image {
         self.bytes = bytes;
     }
 
+    /// Raises the length of the file to at least `bytes`.
     pub(crate) fn extend_to(&mut self, bytes: u64) {
         self.bytes = self.bytes.max(bytes);
     }
 
-    /// Nothing is left behind the end.
-    pub(crate) fn clip(&mut self) {
-        let page = PAGE_BYTES as u64;
-        self.pages.truncate(self.bytes.div_ceil(page) as usize);
-        let inside = (self.bytes % page) as usize;
-        let last = (self.bytes / page) as usize;
-        if inside > 0
-            && let Some(old) = self.page_at(last)
+    /// Discards all data beyond the length of the file, so that a later extension reads as zeros.
+    pub(crate) fn clip/*>discard_past_end*/(&mut self) {
+        let page_bytes = PAGE_BYTES as u64;
+        self.pages.truncate(self.bytes.div_ceil(page_bytes) as usize);
+        let tail_bytes = (self.bytes % page_bytes) as usize;
+        let last_index = (self.bytes / page_bytes) as usize;
+        if tail_bytes > 0
+            && let Some(old) = self.page_at(last_index)
         {
-            self.put(last, page_of(&old[..inside]));
+            self.put(last_index, page_of(&old[..tail_bytes]));
         }
     }
 
-    /// Up to `room` bytes from `position`; fewer at the end.
-    pub(crate) fn read(&self, position: u64, room: usize) -> Vec<u8> {
-        let count = self.bytes.saturating_sub(position).min(room as u64) as usize;
-        let mut out = vec![0; count];
-        let mut at = 0;
-        while at < count {
-            let place = position + at as u64;
-            let inside = (place % PAGE_BYTES as u64) as usize;
-            let step = (PAGE_BYTES - inside).min(count - at);
-            if let Some(Some(page)) = self.pages.get((place / PAGE_BYTES as u64) as usize) {
-                out[at..at + step].copy_from_slice(&page[inside..inside + step]);
+    /// Reads `bytes_max` bytes from `position`, or fewer at the end of the file.
+    pub(crate) fn read(&self, position: u64, bytes_max: usize) -> Vec<u8> {
+        let count = self.bytes.saturating_sub(position).min(bytes_max as u64) as usize;
+        let mut buffer = vec![0; count];
+        let mut copied = 0;
+        while copied < count {
+            let cursor = position + copied as u64;
+            let in_page = (cursor % PAGE_BYTES as u64) as usize;
+            let chunk_bytes = (PAGE_BYTES - in_page).min(count - copied);
+            if let Some(Some(page)) = self.pages.get((cursor / PAGE_BYTES as u64) as usize) {
+                buffer[copied..copied + chunk_bytes].copy_from_slice(&page[in_page..in_page + chunk_bytes]);
             }
-            at += step;
+            copied += chunk_bytes;
         }
-        out
+        buffer
     }
 
-    pub(crate) fn flip(&mut self, position: u64, mask: u8) {
+    /// Flips the bits of `mask` in the byte at `position`. Does nothing beyond the end of the file.
+    pub(crate) fn flip/*>flip_bits*/(&mut self, position: u64, mask: u8) {
         if position >= self.bytes {
             return;
         }

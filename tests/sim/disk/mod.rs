@@ -1,5 +1,5 @@
-//! A host's disk: files and names, of which only what is flushed is durable. No time passes here;
-//! latencies are the runtime's.
+//! The simulated disk of a host: files and directories, whose changes are durable only after a
+//! flush. Operations here take effect at once. The runtime adds their latency.
 
 mod bandwidth;
 mod content;

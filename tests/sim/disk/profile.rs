@@ -5,10 +5,11 @@ use std::time::Duration;
 use super::bandwidth::Bandwidth;
 use super::device::Disk;
 
-/// A disk without outliers. A request waits for the bytes ahead of it, and then for a fixed time.
+/// The speed of a disk without latency outliers. A request waits for the transfers ahead of it, and
+/// then for a fixed latency.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskProfile {
-    /// The fixed time of a flush. Any other request takes half as long.
+    /// The fixed latency of a flush. Any other request takes half as long.
     pub flush: Duration,
     pub bytes_per_second: u64,
 }
@@ -27,14 +28,14 @@ impl DiskProfile {
         bytes_per_second: 150_000_000,
     };
 
-    /// How long the disk takes to transfer so many bytes.
+    /// Returns how long the disk takes to transfer `bytes`.
     pub fn transfer_time(self, bytes: u64) -> Duration {
         Duration::from_nanos(bytes * 1_000_000_000 / self.bytes_per_second)
     }
 }
 
 impl Disk {
-    /// Gives the disk this speed from now on.
+    /// Applies the bandwidth and latency of `profile` to all later operations.
     pub fn set_profile(&mut self, profile: DiskProfile) {
         self.bandwidth = Some(Bandwidth::new(profile.bytes_per_second));
         self.flush_time = Some(profile.flush);

@@ -1,4 +1,5 @@
-//! Files as they were at one moment. They share their pages with the disk, so they cost little.
+//! Snapshots of files and of whole disks. They are cheap, because they share their pages with the
+//! disk.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -8,79 +9,83 @@ use super::device::Disk;
 use super::image::{Image, PAGE_BYTES};
 use super::tree::Inode;
 
-/// One file as it was read at one moment.
+/// The path and the visible bytes of a file at one moment.
 #[derive(Clone)]
-pub struct StoredFile {
+pub struct StoredFile/*>FileSnapshot*/ {
     pub path: PathBuf,
     image: Image,
 }
 
 impl StoredFile {
-    /// Its pages of 4 KiB that are not all zeros, in their order.
+    /// Returns the file's 4 KiB pages in order, omitting those that contain only zeros.
     pub fn pages(&self) -> impl Iterator<Item = Rc<[u8; PAGE_BYTES]>> {
         let count = self.image.bytes().div_ceil(PAGE_BYTES as u64) as usize;
         (0..count).filter_map(|index| self.image.page_at(index))
     }
 }
 
-/// All that a disk gave to readers at one moment: a backup, or the snapshot of a virtual machine's disk.
+/// All visible files and directories of a disk at one moment, like a backup or the snapshot of a
+/// virtual machine.
 #[derive(Clone)]
-pub struct Snapshot {
-    /// Each stands behind the folder that it is in.
-    folders: Vec<PathBuf>,
+pub struct Snapshot/*>DiskSnapshot*/ {
+    /// All directories, with parents before their children.
+    folders/*>dirs*/: Vec<PathBuf>,
     files: Vec<StoredFile>,
 }
 
 impl Disk {
+    /// Captures all files and directories, including their unflushed changes.
     pub fn snapshot(&self) -> Snapshot {
-        let named = self.tree.walk().into_iter();
-        let folders = named.filter(|(_, inode)| self.tree.is_dir(*inode));
+        let entries = self.tree.walk().into_iter();
+        let dirs = entries.filter(|(_, inode)| self.tree.is_dir(*inode));
         Snapshot {
-            folders: folders.map(|(path, _)| path).collect(),
+            folders: dirs.map(|(path, _)| path).collect(),
             files: self.stored_below(Path::new("/")),
         }
     }
 
-    /// The disk has these files and no others, all of them durable. No process may use it meanwhile.
+    /// Durably replaces the content of the disk with `snapshot`. No process may be using the disk.
     pub fn restore(&mut self, snapshot: &Snapshot) {
         self.replace();
-        let fits = "the names of a snapshot fit together";
-        for folder in &snapshot.folders {
-            self.tree.create_dir_all(folder).expect(fits);
+        let invariant = "the paths of a snapshot form a tree";
+        for dir in &snapshot.folders {
+            self.tree.create_dir_all(dir).expect(invariant);
         }
         for file in &snapshot.files {
-            let inode = self.tree.create(&file.path).expect(fits);
+            let inode = self.tree.create(&file.path).expect(invariant);
             self.files
                 .insert(inode.0, Content::flushed(file.image.clone()));
         }
-        let folders = snapshot.folders.iter().map(PathBuf::as_path);
-        for folder in folders.chain([Path::new("/")]) {
-            self.tree.sync_dir(folder).expect(fits);
+        let dirs = snapshot.folders.iter().map(PathBuf::as_path);
+        for dir in dirs.chain([Path::new("/")]) {
+            self.tree.sync_dir(dir).expect(invariant);
         }
     }
 
-    /// The files in a folder and below it, sorted by path.
-    pub fn stored_below(&self, folder: &Path) -> Vec<StoredFile> {
-        let named = self.tree.walk_below(folder).into_iter();
-        let files = named.filter_map(|(path, inode)| self.stored_as(path, inode));
+    /// Captures all files in `dir` and its subdirectories, sorted by path.
+    pub fn stored_below/*>snapshot_files_below*/(&self, dir: &Path) -> Vec<StoredFile> {
+        let entries = self.tree.walk_below(dir).into_iter();
+        let files = entries.filter_map(|(path, inode)| self.stored_as(path, inode));
         files.collect()
     }
 
-    pub(crate) fn stored(&self, path: &Path) -> Option<StoredFile> {
+    /// Captures the file at `path`. Returns `None` if it is missing or a directory.
+    pub(crate) fn stored/*>snapshot_file*/(&self, path: &Path) -> Option<StoredFile> {
         self.stored_as(path.to_owned(), self.tree.find(path).ok()?)
     }
 
-    /// None if the file has at most so many bytes, or no name.
-    pub(crate) fn longer_than(&self, inode: Inode, bytes: u64) -> Option<StoredFile> {
+    /// Captures a file if it is longer than `bytes`. Returns `None` if it is not, or if it is
+    /// unlinked.
+    pub(crate) fn longer_than/*>snapshot_if_longer*/(&self, inode: Inode, bytes: u64) -> Option<StoredFile> {
         let content = self.files.get(&inode.0);
         content.filter(|content| content.now().bytes() > bytes)?;
-        let mut named = self.tree.walk().into_iter();
-        let (path, _) = named.find(|(_, other)| *other == inode)?;
+        let mut entries = self.tree.walk().into_iter();
+        let (path, _) = entries.find(|(_, other)| *other == inode)?;
         self.stored_as(path, inode)
     }
 
-    /// None for a folder.
-    fn stored_as(&self, path: PathBuf, inode: Inode) -> Option<StoredFile> {
+    /// Captures the content of `inode` under the name `path`. Returns `None` for a directory.
+    fn stored_as/*>snapshot_inode*/(&self, path: PathBuf, inode: Inode) -> Option<StoredFile> {
         let content = self.files.get(&inode.0);
         let image = content.map(|content| content.now().clone());
         (!self.tree.is_dir(inode)).then(|| StoredFile {

@@ -1,4 +1,5 @@
-//! The names of a file system: folders now, folders durable, and the changes between.
+//! The directory tree of a simulated disk: its visible entries, its durable entries, and the
+//! unflushed changes between the two.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -7,45 +8,58 @@ use std::path::{Component, Path};
 
 use corelog_base::Random;
 
-/// A file or a folder, whatever its name. Never reused.
+/// The id of a file or directory, independent of its name. Never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Inode(pub(crate) u64);
 
+/// The inode of the directory `/`.
 const ROOT: Inode = Inode(0);
 
-type Folder = BTreeMap<OsString, Inode>;
+/// The probability that a power loss discards an unflushed change whose predecessors survived.
+const CHANGE_LOSS_PER_MILLE: u64 = 300;
 
-/// One change of names, atomic.
-struct Change {
+/// The entries of one directory, by name.
+type Folder/*>Directory*/ = BTreeMap<OsString, Inode>;
+
+/// An atomic change of directory entries: a creation, an unlink or a rename.
+struct Change/*>EntryChange*/ {
+    /// The directory and name of the entry to remove.
     removed: Option<(Inode, OsString)>,
+    /// The directory, name and target of the entry to add.
     added: Option<(Inode, OsString, Inode)>,
 }
 
 impl Change {
-    fn folders(&self) -> impl Iterator<Item = Inode> {
+    /// Returns the one or two directories that this change modifies.
+    fn folders/*>affected_dirs*/(&self) -> impl Iterator<Item = Inode> {
         let removed = self.removed.as_ref().map(|r| r.0);
         removed.into_iter().chain(self.added.as_ref().map(|a| a.0))
     }
 
-    fn apply(&self, folders: &mut BTreeMap<Inode, Folder>) {
-        if let Some((folder, name)) = &self.removed {
-            folders.entry(*folder).or_default().remove(name);
+    /// Applies this change to the visible or the durable directories.
+    fn apply(&self, dirs: &mut BTreeMap<Inode, Folder>) {
+        if let Some((dir, name)) = &self.removed {
+            dirs.entry(*dir).or_default().remove(name);
         }
-        if let Some((folder, name, inode)) = &self.added {
-            folders
-                .entry(*folder)
+        if let Some((dir, name, inode)) = &self.added {
+            dirs
+                .entry(*dir)
                 .or_default()
                 .insert(name.clone(), *inode);
         }
     }
 }
 
-pub(crate) struct Tree {
-    /// Every folder that ever was; one that is not here is a file.
-    now: BTreeMap<Inode, Folder>,
+/// The visible and the durable directory entries of a simulated file system.
+pub(crate) struct Tree/*>DirectoryTree*/ {
+    /// The current entries of every directory that was ever created. An inode that is not a key
+    /// here is a file.
+    now/*>visible*/: BTreeMap<Inode, Folder>,
+    /// The directory entries that have reached the storage medium.
     durable: BTreeMap<Inode, Folder>,
-    /// In order. Bounded by the changes between two flushes of a folder.
-    pending: Vec<Change>,
+    /// The changes that are not durable yet, in order. Bounded by the changes between two flushes
+    /// of a directory.
+    pending/*>unflushed*/: Vec<Change>,
     next_inode: u64,
 }
 
@@ -60,11 +74,12 @@ impl Default for Tree {
     }
 }
 
-fn missing() -> io::Error {
+fn missing/*>not_found_error*/() -> io::Error {
     io::ErrorKind::NotFound.into()
 }
 
-fn names(path: &Path) -> io::Result<Vec<OsString>> {
+/// Splits a path into the names that lead to it from the root. Rejects `..`.
+fn names/*>path_components*/(path: &Path) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for component in path.components() {
         match component {
@@ -83,13 +98,15 @@ impl Tree {
         self.now.contains_key(&inode)
     }
 
+    /// Resolves a path to the inode of its file or directory.
     pub(crate) fn find(&self, path: &Path) -> io::Result<Inode> {
-        names(path)?.iter().try_fold(ROOT, |at, name| {
-            let folder = self.now.get(&at).ok_or(io::ErrorKind::NotADirectory)?;
-            folder.get(name).copied().ok_or_else(missing)
+        names(path)?.iter().try_fold(ROOT, |parent, name| {
+            let dir = self.now.get(&parent).ok_or(io::ErrorKind::NotADirectory)?;
+            dir.get(name).copied().ok_or_else(missing)
         })
     }
 
+    /// Resolves a path that must refer to a directory.
     fn find_dir(&self, path: &Path) -> io::Result<Inode> {
         let inode = self.find(path)?;
         if self.is_dir(inode) {
@@ -99,63 +116,67 @@ impl Tree {
         }
     }
 
-    /// The folder of a path, and the name in it.
-    fn place(&self, path: &Path) -> io::Result<(Inode, OsString)> {
+    /// Returns the inode of a path's parent directory, and the last component of the path.
+    fn place/*>parent_and_name*/(&self, path: &Path) -> io::Result<(Inode, OsString)> {
         let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         Ok((self.find_dir(parent)?, name.to_os_string()))
     }
 
-    fn change(&mut self, change: Change) {
+    /// Makes a change visible, and queues it for the next flush of its directory.
+    fn change/*>apply_change*/(&mut self, change: Change) {
         change.apply(&mut self.now);
         self.pending.push(change);
     }
 
-    fn add(&mut self, folder: Inode, name: OsString) -> Inode {
+    /// Allocates an inode, and links it into `dir` under `name`.
+    fn add/*>add_entry*/(&mut self, dir: Inode, name: OsString) -> Inode {
         let inode = Inode(self.next_inode);
         self.next_inode += 1;
         self.change(Change {
             removed: None,
-            added: Some((folder, name, inode)),
+            added: Some((dir, name, inode)),
         });
         inode
     }
 
+    /// Creates the entry of a new file. Fails if `path` exists.
     pub(crate) fn create(&mut self, path: &Path) -> io::Result<Inode> {
-        let (folder, name) = self.place(path)?;
-        if self.now[&folder].contains_key(&name) {
+        let (dir, name) = self.place(path)?;
+        if self.now[&dir].contains_key(&name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        Ok(self.add(folder, name))
+        Ok(self.add(dir, name))
     }
 
     pub(crate) fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
-        let mut at = ROOT;
+        let mut current = ROOT;
         for name in names(path)? {
-            let folder = self.now.get(&at).ok_or(io::ErrorKind::NotADirectory)?;
-            at = match folder.get(&name) {
+            let dir = self.now.get(&current).ok_or(io::ErrorKind::NotADirectory)?;
+            current = match dir.get(&name) {
                 Some(inode) => *inode,
                 None => {
-                    let inode = self.add(at, name);
+                    let inode = self.add(current, name);
                     self.now.insert(inode, Folder::new());
                     self.durable.insert(inode, Folder::new());
                     inode
                 }
             };
         }
-        if self.is_dir(at) {
+        if self.is_dir(current) {
             Ok(())
         } else {
             Err(io::ErrorKind::AlreadyExists.into())
         }
     }
 
+    /// Moves an entry atomically. It replaces `to`, unless that is a directory with entries.
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.find(from)?;
         let from = self.place(from)?;
         let to = self.place(to)?;
         if let Some(old) = self.now[&to.0].get(&to.1)
-            && self.now.get(old).is_some_and(|folder| !folder.is_empty())
+            && self.now.get(old).is_some_and(|dir| !dir.is_empty())
         {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
@@ -172,70 +193,75 @@ impl Tree {
         if self.is_dir(self.find(path)?) {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        let place = self.place(path)?;
-        self.unlink(place);
+        let entry = self.place(path)?;
+        self.unlink(entry);
         Ok(())
     }
 
-    fn unlink(&mut self, place: (Inode, OsString)) {
+    /// Removes an entry, given as its directory and name.
+    fn unlink(&mut self, entry: (Inode, OsString)) {
         self.change(Change {
-            removed: Some(place),
+            removed: Some(entry),
             added: None,
         });
     }
 
-    /// Removes at most `limit` names, children first; fewer than all is an interrupted removal.
+    /// Removes a directory tree, children first. Stops after `limit` entries, which simulates an
+    /// interrupted removal. A missing directory is not an error.
     pub(crate) fn remove_dir_all(&mut self, path: &Path, limit: usize) -> io::Result<()> {
         let inode = match self.find_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other?,
         };
-        let mut places = Vec::new();
-        self.below(inode, &mut places);
-        places.push(self.place(path)?);
-        places.truncate(limit);
-        for place in places {
-            self.unlink(place);
+        let mut entries = Vec::new();
+        self.below(inode, &mut entries);
+        entries.push(self.place(path)?);
+        entries.truncate(limit);
+        for entry in entries {
+            self.unlink(entry);
         }
         Ok(())
     }
 
-    /// Every name below a folder, children first.
-    fn below(&self, folder: Inode, places: &mut Vec<(Inode, OsString)>) {
-        for (name, inode) in &self.now[&folder] {
+    /// Appends all entries below `dir` to `entries`, children before their parents.
+    fn below/*>collect_entries*/(&self, dir: Inode, entries: &mut Vec<(Inode, OsString)>) {
+        for (name, inode) in &self.now[&dir] {
             if self.is_dir(*inode) {
-                self.below(*inode, places);
+                self.below(*inode, entries);
             }
-            places.push((folder, name.clone()));
+            entries.push((dir, name.clone()));
         }
     }
 
-    /// Names in order.
+    /// Returns the entries of a directory, sorted by name.
     pub(crate) fn list(&self, path: &Path) -> io::Result<Vec<(OsString, Inode)>> {
-        let folder = &self.now[&self.find_dir(path)?];
-        Ok(folder.iter().map(|(n, i)| (n.clone(), *i)).collect())
+        let dir = &self.now[&self.find_dir(path)?];
+        Ok(dir.iter().map(|(name, inode)| (name.clone(), *inode)).collect())
     }
 
-    /// Makes the names of one folder durable, and what changes of both folders of a rename depend on.
+    /// Makes the entries of a directory durable, along with those of all directories that unflushed
+    /// renames connect to it.
     pub(crate) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         let mut flushed = BTreeSet::from([self.find_dir(path)?]);
+        // A rename is atomic, and may depend on earlier changes in both of its directories. So grow
+        // the set until no unflushed change leads out of it.
         loop {
-            let touched = |change: &&Change| change.folders().any(|f| flushed.contains(&f));
-            let all: BTreeSet<Inode> = self
+            let touched = |change: &&Change| change.folders().any(|dir| flushed.contains(&dir));
+            let connected: BTreeSet<Inode> = self
                 .pending
                 .iter()
                 .filter(touched)
                 .flat_map(Change::folders)
                 .chain(flushed.iter().copied())
                 .collect();
-            if all.len() == flushed.len() {
+            if connected.len() == flushed.len() {
                 break;
             }
-            flushed = all;
+            flushed = connected;
         }
         let durable = &mut self.durable;
         self.pending.retain(|change| {
-            let keep = !change.folders().any(|f| flushed.contains(&f));
+            let keep = !change.folders().any(|dir| flushed.contains(&dir));
             if !keep {
                 change.apply(durable);
             }
@@ -244,13 +270,14 @@ impl Tree {
         Ok(())
     }
 
-    /// In each folder a prefix of the changes survives.
+    /// Reverts to the durable entries, plus a random prefix of the unflushed changes of each
+    /// directory.
     pub(crate) fn power_loss(&mut self, random: &mut Random) {
-        let mut cut = BTreeSet::new();
+        let mut dirs_with_loss = BTreeSet::new();
         for change in std::mem::take(&mut self.pending) {
-            let lost = change.folders().any(|f| cut.contains(&f)) || random.chance(300);
+            let lost = change.folders().any(|dir| dirs_with_loss.contains(&dir)) || random.chance(CHANGE_LOSS_PER_MILLE);
             if lost {
-                cut.extend(change.folders());
+                dirs_with_loss.extend(change.folders());
             } else {
                 change.apply(&mut self.durable);
             }
@@ -258,32 +285,33 @@ impl Tree {
         self.now = self.durable.clone();
     }
 
-    /// Every file and folder that has a name, in no order.
-    pub(crate) fn named(&self) -> impl Iterator<Item = Inode> + '_ {
+    /// Returns every file and directory that has a directory entry, in no particular order.
+    pub(crate) fn named/*>linked_inodes*/(&self) -> impl Iterator<Item = Inode> + '_ {
         self.now
             .values()
-            .flat_map(|folder| folder.values().copied())
+            .flat_map(|dir| dir.values().copied())
     }
 
-    /// The same with their paths, sorted by path.
+    /// Returns the path and inode of every file and directory, sorted by path.
     pub(crate) fn walk(&self) -> Vec<(std::path::PathBuf, Inode)> {
         self.walk_below(Path::new("/"))
     }
 
-    /// The same below one folder; nothing if there is no such folder.
-    pub(crate) fn walk_below(&self, top: &Path) -> Vec<(std::path::PathBuf, Inode)> {
-        let mut found = Vec::new();
-        let mut folders = Vec::from_iter(self.find_dir(top).map(|at| (top.to_owned(), at)));
-        while let Some((path, folder)) = folders.pop() {
-            for (name, inode) in &self.now[&folder] {
+    /// Returns the path and inode of every entry below `root`, sorted by path. The list is empty if
+    /// that directory does not exist.
+    pub(crate) fn walk_below(&self, root: &Path) -> Vec<(std::path::PathBuf, Inode)> {
+        let mut entries = Vec::new();
+        let mut dirs = Vec::from_iter(self.find_dir(root).map(|inode| (root.to_owned(), inode)));
+        while let Some((path, dir)) = dirs.pop() {
+            for (name, inode) in &self.now[&dir] {
                 let path = path.join(name);
                 if self.is_dir(*inode) {
-                    folders.push((path.clone(), *inode));
+                    dirs.push((path.clone(), *inode));
                 }
-                found.push((path, *inode));
+                entries.push((path, *inode));
             }
         }
-        found.sort();
-        found
+        entries.sort();
+        entries
     }
 }

@@ -1,4 +1,5 @@
-//! The requests of share groups (KIP-932). Each fetch opens a new session, in which one acknowledgement may follow.
+//! The requests of share groups (KIP-932). Each fetch opens a new session, in which one
+//! acknowledgement may follow.
 
 use std::ops::RangeInclusive;
 
@@ -8,16 +9,18 @@ use corelog_wire::kafka::{self as wire, ErrorCode};
 use super::{ANSWERED, WELL_FORMED, checked};
 use crate::{Acknowledgement, Call, Connection, Partition, ShareFetch, ShareMember};
 
-const ALTER_CONFIGS: i16 = 1;
-const HEARTBEAT: i16 = 1;
-const FETCH: i16 = 2;
-const ACKNOWLEDGE: i16 = 2;
-const DESCRIBE_OFFSETS: i16 = 1;
+const ALTER_CONFIGS/*>ALTER_CONFIGS_VERSION*/: i16 = 1;
+const HEARTBEAT/*>SHARE_HEARTBEAT_VERSION*/: i16 = 1;
+const FETCH/*>SHARE_FETCH_VERSION*/: i16 = 2;
+const ACKNOWLEDGE/*>SHARE_ACKNOWLEDGE_VERSION*/: i16 = 2;
+const DESCRIBE_OFFSETS/*>DESCRIBE_OFFSETS_VERSION*/: i16 = 1;
 
-const GROUP_RESOURCE: i8 = 32;
+/// Kafka's config resource type of a group.
+const GROUP_RESOURCE/*>GROUP_RESOURCE_TYPE*/: i8 = 32;
 
 impl Connection {
-    /// Lets the group start at the first record of each partition that it has not read.
+    /// Sets `share.auto.offset.reset=earliest`, so that the group starts at the first record of
+    /// each partition that it has not read.
     pub fn share_from_earliest(&self, group: &str) -> Call<Result<(), ErrorCode>> {
         let config = wire::IncrementalAlterableConfig {
             name: "share.auto.offset.reset",
@@ -35,12 +38,12 @@ impl Connection {
         };
         self.call(ALTER_CONFIGS, &request, |body| {
             let response = wire::IncrementalAlterConfigsResponse::decode(ALTER_CONFIGS, body);
-            let told = response.expect(WELL_FORMED).responses.first();
-            checked(told.expect(ANSWERED).error_code, ())
+            let result = response.expect(WELL_FORMED).responses.first();
+            checked(result.expect(ANSWERED).error_code, ())
         })
     }
 
-    /// The member's first heartbeat.
+    /// Joins a share group by sending the member's first heartbeat, which subscribes to `topic`.
     pub fn join_share_group(
         &self,
         member: &ShareMember,
@@ -53,24 +56,25 @@ impl Connection {
             ..Default::default()
         };
         self.call(HEARTBEAT, &request, |body| {
-            let told = wire::ShareGroupHeartbeatResponse::decode(HEARTBEAT, body);
-            checked(told.expect(WELL_FORMED).error_code, ())
+            let response = wire::ShareGroupHeartbeatResponse::decode(HEARTBEAT, body);
+            checked(response.expect(WELL_FORMED).error_code, ())
         })
     }
 
-    /// Gives the offsets that the member has acquired. It doesn't wait for records.
+    /// Opens a share session, and returns the offset ranges that the member has acquired. It
+    /// doesn't wait for records.
     pub fn share_fetch(
         &self,
         member: &ShareMember,
         fetch: &ShareFetch,
     ) -> Call<Result<Vec<RangeInclusive<i64>>, ErrorCode>> {
-        let asked = wire::ShareFetchPartition {
+        let request_partition = wire::ShareFetchPartition {
             partition_index: fetch.partition.index,
             ..Default::default()
         };
         let topic = wire::ShareFetchTopic {
             topic_id: fetch.partition.topic,
-            partitions: vec![asked].into(),
+            partitions: vec![request_partition].into(),
         };
         let request = wire::ShareFetchRequest {
             group_id: Some(member.group),
@@ -85,13 +89,15 @@ impl Connection {
             let response = wire::ShareFetchResponse::decode(FETCH, body).expect(WELL_FORMED);
             checked(response.error_code, ())?;
             let topic = response.responses.first();
-            let told = topic.and_then(|t| t.partitions.first()).unwrap_or_default();
-            let acquired = told.acquired_records.iter();
-            let acquired = acquired.map(|one| one.first_offset..=one.last_offset);
-            checked(told.error_code, acquired.collect())
+            let result = topic.and_then(|t| t.partitions.first()).unwrap_or_default();
+            let acquired = result.acquired_records.iter();
+            let acquired = acquired.map(|range| range.first_offset..=range.last_offset);
+            checked(result.error_code, acquired.collect())
         })
     }
 
+    /// Accepts or releases the offset ranges that the preceding [`Connection::share_fetch`]
+    /// acquired.
     pub fn share_acknowledge(
         &self,
         member: &ShareMember,
@@ -104,17 +110,18 @@ impl Connection {
             last_offset: *offsets.end(),
             acknowledge_types: vec![acknowledgement as i8].into(),
         });
-        let asked = wire::ShareAcknowledgePartition {
+        let request_partition = wire::ShareAcknowledgePartition {
             partition_index: partition.index,
             acknowledgement_batches: batches.collect(),
         };
         let topic = wire::ShareAcknowledgeTopic {
             topic_id: partition.topic,
-            partitions: vec![asked].into(),
+            partitions: vec![request_partition].into(),
         };
         let request = wire::ShareAcknowledgeRequest {
             group_id: Some(member.group),
             member_id: Some(&member.id),
+            // The fetch opened the session with epoch 0.
             share_session_epoch: 1,
             is_renew_ack: false,
             topics: vec![topic].into(),
@@ -124,13 +131,14 @@ impl Connection {
             let response = response.expect(WELL_FORMED);
             checked(response.error_code, ())?;
             let topic = response.responses.first();
-            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(told.error_code, ())
+            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(result.error_code, ())
         })
     }
 
-    /// The first offset that the group is not done with, or -1. Goes to the group's coordinator.
-    pub fn share_start(
+    /// Requests the first offset that a share group has not finished, or -1. Send this to the
+    /// group's coordinator.
+    pub fn share_start/*>share_start_offset*/(
         &self,
         group: &str,
         partition: Partition,
@@ -151,8 +159,8 @@ impl Connection {
             let group = response.expect(WELL_FORMED).groups.first().expect(ANSWERED);
             checked(group.error_code, ())?;
             let topic = group.topics.first();
-            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(told.error_code, Offset(told.start_offset))
+            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(result.error_code, Offset(result.start_offset))
         })
     }
 }

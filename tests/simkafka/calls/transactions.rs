@@ -1,4 +1,5 @@
-//! The requests of transactional producers, in the older protocol or with an epoch per transaction (KIP-890).
+//! The requests of transactional producers, in the older protocol or with an epoch per
+//! transaction (KIP-890).
 
 use std::time::Duration;
 
@@ -8,32 +9,33 @@ use corelog_wire::kafka::{self as wire, ErrorCode};
 use super::{ANSWERED, INIT_PRODUCER_ID, WELL_FORMED, checked, milliseconds};
 use crate::{Call, Connection, Partition, Producer, Transactional};
 
-const ADD_PARTITIONS: i16 = 3;
-const ADD_OFFSETS: i16 = 4;
+const ADD_PARTITIONS/*>ADD_PARTITIONS_VERSION*/: i16 = 3;
+const ADD_OFFSETS/*>ADD_OFFSETS_VERSION*/: i16 = 4;
 
 impl Connection {
-    /// Takes a transactional id over. `timeout` is that of its transactions.
+    /// Takes over a transactional id with InitProducerId. `timeout` is the transaction timeout.
     pub fn init_transactions(
         &self,
-        within: &Transactional,
+        config: &Transactional,
         timeout: Duration,
     ) -> Call<Result<Producer, ErrorCode>> {
         let request = wire::InitProducerIdRequest {
-            transactional_id: Some(&within.id),
+            transactional_id: Some(&config.id),
             transaction_timeout_ms: milliseconds(timeout),
             ..Default::default()
         };
-        let within = within.clone();
+        let config = config.clone();
         self.call(INIT_PRODUCER_ID, &request, |body| {
-            let told = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID, body);
-            let told = told.expect(WELL_FORMED);
-            let id = ProducerId(told.producer_id);
-            let epoch = ProducerEpoch(told.producer_epoch);
-            checked(told.error_code, Producer { within, id, epoch })
+            let response = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID, body);
+            let response = response.expect(WELL_FORMED);
+            let id = ProducerId(response.producer_id);
+            let epoch = ProducerEpoch(response.producer_epoch);
+            checked(response.error_code, Producer { within: config, id, epoch })
         })
     }
 
-    /// In the older protocol, before the transaction's first batch for the partition.
+    /// Sends AddPartitionsToTxn. The older protocol requires this before a transaction's first
+    /// batch for the partition.
     pub fn add_partition(
         &self,
         producer: &Producer,
@@ -53,12 +55,13 @@ impl Connection {
         self.call(ADD_PARTITIONS, &request, |body| {
             let response = wire::AddPartitionsToTxnResponse::decode(ADD_PARTITIONS, body);
             let topics = response.expect(WELL_FORMED).results_by_topic_v3_and_below;
-            let told = topics.first().and_then(|t| t.results_by_partition.first());
-            checked(told.expect(ANSWERED).partition_error_code, ())
+            let result = topics.first().and_then(|t| t.results_by_partition.first());
+            checked(result.expect(ANSWERED).partition_error_code, ())
         })
     }
 
-    /// In the older protocol, before [`Connection::commit_offset_within`].
+    /// Sends AddOffsetsToTxn. The older protocol requires this before
+    /// [`Connection::commit_offset_within`].
     pub fn add_offsets(&self, producer: &Producer, group: &str) -> Call<Result<(), ErrorCode>> {
         let request = wire::AddOffsetsToTxnRequest {
             transactional_id: &producer.within.id,
@@ -67,20 +70,21 @@ impl Connection {
             group_id: group,
         };
         self.call(ADD_OFFSETS, &request, |body| {
-            let told = wire::AddOffsetsToTxnResponse::decode(ADD_OFFSETS, body);
-            checked(told.expect(WELL_FORMED).error_code, ())
+            let response = wire::AddOffsetsToTxnResponse::decode(ADD_OFFSETS, body);
+            checked(response.expect(WELL_FORMED).error_code, ())
         })
     }
 
-    /// Goes to the coordinator of the group, which has no members.
-    pub fn commit_offset_within(
+    /// Commits an offset in the producer's transaction, for a group without members. Send this to
+    /// the group's coordinator.
+    pub fn commit_offset_within/*>commit_offset_in_transaction*/(
         &self,
         producer: &Producer,
         group: &str,
         partition: Partition,
         offset: Offset,
     ) -> Call<Result<(), ErrorCode>> {
-        let asked = wire::TxnOffsetCommitRequestPartition {
+        let request_partition = wire::TxnOffsetCommitRequestPartition {
             partition_index: partition.index,
             committed_offset: offset.0,
             ..Default::default()
@@ -88,7 +92,7 @@ impl Connection {
         let topic = wire::TxnOffsetCommitRequestTopic {
             name: partition.name,
             topic_id: partition.topic,
-            partitions: vec![asked].into(),
+            partitions: vec![request_partition].into(),
         };
         let request = wire::TxnOffsetCommitRequest {
             transactional_id: &producer.within.id,
@@ -102,12 +106,12 @@ impl Connection {
         self.call(version, &request, move |body| {
             let response = wire::TxnOffsetCommitResponse::decode(version, body);
             let topic = response.expect(WELL_FORMED).topics.first();
-            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(told.error_code, ())
+            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(result.error_code, ())
         })
     }
 
-    /// Gives the producer of the next transaction.
+    /// Commits or aborts the open transaction. Returns the producer id and epoch for the next one.
     pub fn end_transaction(
         &self,
         producer: &Producer,
@@ -122,17 +126,18 @@ impl Connection {
         let version = version(producer);
         let mut next = producer.clone();
         self.call(version, &request, move |body| {
-            let told = wire::EndTxnResponse::decode(version, body).expect(WELL_FORMED);
+            let response = wire::EndTxnResponse::decode(version, body).expect(WELL_FORMED);
             if next.within.has_epochs {
-                next.id = ProducerId(told.producer_id);
-                next.epoch = ProducerEpoch(told.producer_epoch);
+                next.id = ProducerId(response.producer_id);
+                next.epoch = ProducerEpoch(response.producer_epoch);
             }
-            checked(told.error_code, next)
+            checked(response.error_code, next)
         })
     }
 }
 
-/// The version of EndTxn and TxnOffsetCommit tells the broker which protocol a producer uses.
-fn version(producer: &Producer) -> i16 {
+/// Returns the version of EndTxn and TxnOffsetCommit, from which the broker infers the producer's
+/// transaction protocol.
+fn version/*>transaction_api_version*/(producer: &Producer) -> i16 {
     if producer.within.has_epochs { 5 } else { 4 }
 }
