@@ -1,4 +1,5 @@
-//! The checker of commands: it asks any node at random moments, and takes the answers at their word.
+//! Runs `cluster health` and `cluster may-stop` against random nodes at random moments, and
+//! verifies each positive verdict.
 //!
 //! - "Healthy": every partition takes a record, and each of its replicas gets that record.
 //! - "May stop": the node is stopped, and every partition and coordinator goes on without it.
@@ -18,44 +19,51 @@ use crate::cluster::operator::terminal;
 use crate::cluster::testbed::Testbed;
 use crate::cluster::topics::BOUNDED_REPLICAS;
 
-const QUESTION_MS_MAX: u64 = 2_000;
+/// The longest pause between two commands.
+const QUESTION_MS_MAX/*>COMMAND_PAUSE_MS_MAX*/: u64 = 2_000;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The pause between two fetches while the checker waits for a replica to receive a record.
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(100);
 
-/// How often each answer was given.
+/// Counts how often `cluster health` and `cluster may-stop` returned each verdict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Answers {
+pub struct Answers/*>HealthVerdictCounts*/ {
     pub healthy: u32,
     pub not_healthy: u32,
     pub may_stop: u32,
     pub may_not_stop: u32,
-    /// The command has failed, or was interrupted.
-    pub none: u32,
+    /// The number of commands that failed or were interrupted, and so returned no verdict.
+    pub none/*>failed*/: u32,
 }
 
-pub(super) struct Questions<'a> {
+/// Runs `cluster health` and `cluster may-stop`, and verifies that their verdicts are true.
+pub(super) struct Questions/*>HealthChecker*/<'a> {
     pub(super) load: &'a Load,
     pub(super) victim: &'a Victim,
     pub(super) bed: &'a Testbed,
-    pub(super) answers: Answers,
+    pub(super) answers/*>verdicts*/: Answers,
 }
 
 impl Questions<'_> {
-    /// Asks and tests until the condition holds.
-    pub(super) async fn work_until(&mut self, is_done: impl Fn() -> bool) {
+    /// Runs and verifies one of the two commands after each random pause, until `is_done` returns
+    /// true.
+    pub(super) async fn work_until/*>check_until*/(&mut self, is_done: impl Fn() -> bool) {
         while !is_done() {
-            let ms = self.bed.below(QUESTION_MS_MAX);
-            self.load.cx.rt.sleep(Duration::from_millis(ms)).await;
+            let pause_ms = self.bed.below(QUESTION_MS_MAX);
+            self.load.cx.rt.sleep(Duration::from_millis(pause_ms)).await;
             if self.bed.chance(500) {
-                self.ask_health().await
+                self.ask_health().await;
             } else {
-                self.ask_may_stop().await
-            };
+                self.ask_may_stop().await;
+            }
         }
     }
 
-    /// An answer that is always "no" would be true, too. So a cluster without a fault must come to say "yes".
-    pub(super) async fn wait_for_yes(&mut self) {
+    /// Repeats each command until its verdict is positive.
+    ///
+    /// Only positive verdicts are verified, so a command that never returns one would otherwise
+    /// pass.
+    pub(super) async fn wait_for_yes/*>wait_for_positive_verdicts*/(&mut self) {
         let rt = self.load.cx.rt.clone();
         while !self.ask_health().await {
             rt.sleep(10 * LOOK_EVERY).await;
@@ -65,11 +73,16 @@ impl Questions<'_> {
         }
     }
 
-    async fn ask_health(&mut self) -> bool {
+    /// Runs `cluster health` against a random node, and returns whether it reports a healthy
+    /// cluster.
+    ///
+    /// # Panics
+    /// If it does, and a partition lacks a replica or a new record doesn't reach each replica.
+    async fn ask_health/*>check_health*/(&mut self) -> bool {
         let cx = &self.load.cx;
-        let asked = self.bed.any_node();
-        let told = terminal(self.bed, asked).health().await;
-        match self.hear(told).map(|health| health.is_healthy()) {
+        let queried_node = self.bed.any_node();
+        let result = terminal(self.bed, queried_node).health().await;
+        match self.hear(result).map(|health| health.is_healthy()) {
             Some(true) => self.answers.healthy += 1,
             Some(false) => {
                 self.answers.not_healthy += 1;
@@ -77,19 +90,19 @@ impl Questions<'_> {
             }
             None => return false,
         }
-        let said = self.note(asked, "that the cluster is healthy");
+        let claim = self.note(queried_node, "that the cluster is healthy");
         for key in cx.all_keys() {
             let offset = self.load.visit(key).await;
-            let replicas = replicas(asked, self.load, key);
+            let replicas = replicas(queried_node, self.load, key);
             assert!(
                 replicas.len() >= BOUNDED_REPLICAS,
-                "{said}, and {key:?} lacks a replica"
+                "{claim}, and {key:?} lacks a replica"
             );
             for node in replicas {
                 let arrival = timeout(&cx.rt, PAUSE_MAX, self.arrival(&node, key, offset)).await;
                 assert!(
                     arrival.is_ok(),
-                    "{said}, and node {} doesn't get {key:?}",
+                    "{claim}, and node {} doesn't get {key:?}",
                     node.id
                 );
             }
@@ -97,14 +110,18 @@ impl Questions<'_> {
         true
     }
 
-    async fn ask_may_stop(&mut self) -> bool {
+    /// Runs `cluster may-stop` for a random node, and returns whether the node may stop.
+    ///
+    /// If it may, this usually stops the node, checks that each partition still serves a new
+    /// client, and restarts the node.
+    async fn ask_may_stop/*>check_may_stop*/(&mut self) -> bool {
         let cx = &self.load.cx;
-        let asked = self.bed.any_node();
+        let queried_node = self.bed.any_node();
         let node = self.bed.any_node();
-        let told = terminal(self.bed, asked).may_stop(node.id).await;
+        let result = terminal(self.bed, queried_node).may_stop(node.id).await;
         match self
-            .hear(told)
-            .map(|may| may.expect("corelog gives a verdict"))
+            .hear(result)
+            .map(|verdict| verdict.expect("corelog gives a verdict"))
         {
             Some(true) => self.answers.may_stop += 1,
             Some(false) => {
@@ -113,12 +130,12 @@ impl Questions<'_> {
             }
             None => return false,
         }
-        // A victim that is stopped often would have another fault than the one that is to be tested.
+        // Mostly leave the victim running. Frequent stops would replace the fault under test.
         let is_victim = self.victim.is(node);
         if !node.is_running() || is_victim && self.bed.chance(800) {
             return true;
         }
-        self.note(asked, &format!("that node {} may stop", node.id));
+        self.note(queried_node, &format!("that node {} may stop", node.id));
         if self.victim.has_bad_disk(node) || self.bed.chance(300) || !node.stop(&cx.rt).await {
             node.kill();
         }
@@ -129,21 +146,22 @@ impl Questions<'_> {
         true
     }
 
-    fn hear<T>(&mut self, told: Result<T, String>) -> Option<T> {
-        self.answers.none += u32::from(told.is_err());
-        told.ok()
+    /// Returns the output of a command that succeeded, and counts one that failed.
+    fn hear/*>count_if_failed*/<T>(&mut self, result: Result<T, String>) -> Option<T> {
+        self.answers.none += u32::from(result.is_err());
+        result.ok()
     }
 
-    /// Puts an answer into the story, and gives it in words.
-    fn note(&self, asked: &Node, what: &str) -> String {
-        let now = self.load.cx.rt.now().0 as f64 / 1e9;
-        let said = format!("node {} says at {now:.1} s {what}", asked.id);
-        self.bed.tell(&said);
-        said
+    /// Adds a node's verdict to the run's event log, and returns the text for use in assertions.
+    fn note/*>log_verdict*/(&self, queried_node: &Node, verdict: &str) -> String {
+        let seconds = self.load.cx.rt.now().0 as f64 / 1e9;
+        let message = format!("node {} reports at {seconds:.1} s {verdict}", queried_node.id);
+        self.bed.tell(&message);
+        message
     }
 
-    /// Waits until a node's replica has the record at this offset, or has had it.
-    async fn arrival(&self, node: &Node, key: Key, offset: Offset) {
+    /// Waits until the high watermark or the log start of a node's replica has passed `offset`.
+    async fn arrival/*>wait_for_record*/(&self, node: &Node, key: Key, offset: Offset) {
         let cx = &self.load.cx;
         loop {
             let part = FetchPart {
@@ -160,9 +178,9 @@ impl Questions<'_> {
                 bytes_max: 1,
                 parts: vec![part],
             };
-            let ask = |broker: Handle| async move { broker.fetch(request).await };
-            let told = node.call(&cx.rt, PAUSE_MAX, ask).await;
-            match told.and_then(|mut all| all.pop()) {
+            let fetch = |broker: Handle| async move { broker.fetch(request).await };
+            let response = node.call(&cx.rt, PAUSE_MAX, fetch).await;
+            match response.and_then(|mut results| results.pop()) {
                 Some(Ok(fetched)) if fetched.high_watermark > offset => return,
                 Some(Err(Error::OffsetOutOfRange { start, .. })) if start > offset => return,
                 _ => cx.rt.sleep(LOOK_EVERY).await,
@@ -171,15 +189,16 @@ impl Questions<'_> {
     }
 }
 
-/// The nodes that have a partition, by the metadata of this node.
-fn replicas(of: &Node, load: &Load, key: Key) -> Vec<Node> {
+/// Returns the nodes that have a replica of a partition, according to the metadata of
+/// `queried_node`.
+fn replicas/*>replica_nodes*/(queried_node: &Node, load: &Load, key: Key) -> Vec<Node> {
     let key = load.cx.keys[key.0 as usize];
-    // One core may answer while another one still starts.
-    let broker = of
+    // One core may respond while another one is still starting.
+    let broker = queried_node
         .brokers()
         .into_iter()
         .next()
-        .expect("it has just answered");
+        .expect("the node has just responded");
     broker.image(|image| {
         let partition = image
             .topic(key.topic)

@@ -1,4 +1,4 @@
-//! How much disk and memory a node may take, however much is written.
+//! Checks that each node's use of disk and memory stays bounded, however much is written.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,95 +14,116 @@ use crate::cluster::node::Node;
 use crate::cluster::topics::RETENTION_BYTES;
 use crate::placement::DIR;
 
-/// What each partition gets while the fault lasts.
-pub(super) const WRITTEN_BYTES: u64 = 40 * RETENTION_BYTES;
-/// The retention, and what producers write in 9 s, with the segments' maps. Deletion waits for a segment's end, for a
-/// round of upkeep, for a permit and for other replicas, about a second each.
+/// The bytes that are written to each partition while the fault lasts.
+pub(super) const WRITTEN_BYTES/*>PARTITION_WRITE_BYTES*/: u64 = 40 * RETENTION_BYTES;
+/// The disk space that one replica may use: its retention, 9 s of writes, and the segments' maps.
+///
+/// Deletion waits for the segment to end, for a round of upkeep, for a permit and for other
+/// replicas. Each wait takes about a second.
 const REPLICA_BYTES_MAX: u64 = 8 * RETENTION_BYTES;
-/// How long a replica may be larger. With retention, that is the time for an election and for a new controller.
-const RETENTION_LATE_MAX: Duration = Duration::from_secs(10);
-/// Each pass waits for a replica that copies the segments until the log has doubled, and for at least 10 s. Then it takes
-/// about five rounds of upkeep, and a follower is one pass behind its leader.
-const COMPACTION_LATE_MAX: Duration = Duration::from_secs(50);
+/// How long a replica with retention may exceed [`REPLICA_BYTES_MAX`]. This allows for a leader
+/// election and a change of controller.
+const RETENTION_LATE_MAX/*>RETENTION_DELAY_MAX*/: Duration = Duration::from_secs(10);
+/// How long a compacted replica may exceed [`REPLICA_BYTES_MAX`].
+///
+/// While a replica copies the segments, each compaction pass waits until the log has doubled, and
+/// for at least 10 s. The pass then takes about five rounds of upkeep, and a follower is one pass
+/// behind its leader.
+const COMPACTION_LATE_MAX/*>COMPACTION_DELAY_MAX*/: Duration = Duration::from_secs(50);
 /// The largest journal that a core may choose: four files of 2 MiB.
 const JOURNAL_BYTES_MAX: u64 = 8 << 20;
-/// Per core: unsettled records (2 MiB), the window of followers that catch up (6 MiB), caches, and the buffers of the
-/// journal and of connections. A node of three gets 30 MiB of records.
-const MEMORY_BYTES_MAX: u64 = 12 << 20;
+/// The memory that a node may hold per core.
+///
+/// This covers unsettled records (2 MiB), the window of followers that catch up (6 MiB), caches,
+/// and the buffers of the journal and of connections. For comparison, a node of three receives 30
+/// MiB of records.
+const MEMORY_BYTES_MAX/*>CORE_MEMORY_BYTES_MAX*/: u64 = 12 << 20;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const LOOK_EVERY/*>DISK_CHECK_INTERVAL*/: Duration = Duration::from_millis(500);
 
-/// Looks at all disks for ever. `largest` is the most that one replica has taken.
-pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, largest: Shared<u64>) {
+/// Checks the disk usage of all nodes periodically, and never returns. Keeps the largest size of
+/// any replica in `peak_replica_bytes`.
+///
+/// # Panics
+/// If a journal exceeds its bound, or a replica does so for too long.
+pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, peak_replica_bytes: Shared<u64>) {
     let keys = cx
         .all_keys()
         .into_iter()
         .filter(|key| cx.is_compacted(*key));
-    let compacted: Vec<String> = keys
+    let compacted_topics: Vec<String> = keys
         .map(|key| cx.partition(key).topic.to_string())
         .collect();
-    // When each folder was last seen within its bound.
-    let mut within: BTreeMap<(i32, String), Monotonic> = BTreeMap::new();
+    // Keyed by node id and directory.
+    let mut last_within_bound: BTreeMap<(i32, String), Monotonic> = BTreeMap::new();
     loop {
         cx.rt.sleep(LOOK_EVERY).await;
         let now = cx.rt.now();
         for node in &cx.nodes {
-            // A slow or full disk can't rewrite or delete as fast as others. That harms only its own node.
-            let is_excused = victim.has_bad_disk(node);
-            for (folder, bytes) in folders(node) {
-                let is_compacted = compacted.iter().any(|topic| folder.contains(topic));
-                let (bytes_max, late_max) = match folder.starts_with("journal") {
-                    true => (JOURNAL_BYTES_MAX, Duration::ZERO),
-                    false if is_compacted => (REPLICA_BYTES_MAX, COMPACTION_LATE_MAX),
-                    false => (REPLICA_BYTES_MAX, RETENTION_LATE_MAX),
+            // A slow or full disk can't rewrite or delete as fast as others. That harms only its
+            // own node.
+            let is_exempt = victim.has_bad_disk(node);
+            for (dir, bytes) in folders(node) {
+                let is_compacted = compacted_topics.iter().any(|topic| dir.contains(topic));
+                let (bytes_max, delay_max) = if dir.starts_with("journal") {
+                    (JOURNAL_BYTES_MAX, Duration::ZERO)
+                } else if is_compacted {
+                    (REPLICA_BYTES_MAX, COMPACTION_LATE_MAX)
+                } else {
+                    (REPLICA_BYTES_MAX, RETENTION_LATE_MAX)
                 };
-                if bytes_max == REPLICA_BYTES_MAX && !is_excused {
-                    largest.with(|largest| *largest = bytes.max(*largest));
+                if bytes_max == REPLICA_BYTES_MAX && !is_exempt {
+                    peak_replica_bytes.with(|peak| *peak = bytes.max(*peak));
                 }
-                let since = within.entry((node.id.0, folder.clone())).or_insert(now);
-                // A node that is down deletes nothing, and gets nothing.
-                if bytes <= bytes_max || is_excused || !node.is_running() {
+                let since = last_within_bound.entry((node.id.0, dir.clone())).or_insert(now);
+                // A node that is down neither deletes nor receives records.
+                if bytes <= bytes_max || is_exempt || !node.is_running() {
                     *since = now;
                 }
                 assert!(
-                    now.since(*since) <= late_max,
-                    "node {} has {bytes} bytes in {folder} at {:.1} s: {:?}",
+                    now.since(*since) <= delay_max,
+                    "node {} has {bytes} bytes in {dir} at {:.1} s: {:?}",
                     node.id,
                     now.0 as f64 / 1e9,
-                    files(node, &folder),
+                    files(node, &dir),
                 );
             }
         }
     }
 }
 
-/// The bytes of each journal, and of each replica together with the logs that are set aside or rebuilt beside it.
-fn folders(node: &Node) -> BTreeMap<String, u64> {
-    let mut folders = BTreeMap::new();
+/// Returns the size of each journal and each replica on a node's disk, by directory. A replica
+/// includes the logs that are set aside or being rebuilt beside it.
+fn folders/*>bytes_by_dir*/(node: &Node) -> BTreeMap<String, u64> {
+    let mut sizes = BTreeMap::new();
     for (path, bytes) in node.host.disk(|disk| disk.files()) {
-        let folder = path.strip_prefix(DIR).ok().and_then(Path::parent);
-        let folder = folder.unwrap_or(&path).to_string_lossy();
-        let name = folder.split('.').next().unwrap_or_default();
-        *folders.entry(name.to_owned()).or_default() += bytes;
+        let dir = path.strip_prefix(DIR).ok().and_then(Path::parent);
+        let dir = dir.unwrap_or(&path).to_string_lossy();
+        let name = dir.split('.').next().unwrap_or_default();
+        *sizes.entry(name.to_owned()).or_default() += bytes;
     }
-    folders
+    sizes
 }
 
-/// The name and the length of each file in one of these folders, but for the segments' maps.
-fn files(node: &Node, folder: &str) -> Vec<(String, u64)> {
-    let all = node.host.disk(|disk| disk.files()).into_iter();
-    let all = all.filter(|(path, _)| path.extension().is_none_or(|end| end != "map"));
-    let named = all
-        .filter_map(|(path, bytes)| Some((path.to_str()?.split_once(folder)?.1.to_owned(), bytes)));
+/// Returns the name and size of each file in a directory of [`folders`], except the segments' maps.
+fn files/*>list_files*/(node: &Node, dir: &str) -> Vec<(String, u64)> {
+    let entries = node.host.disk(|disk| disk.files()).into_iter();
+    let entries = entries.filter(|(path, _)| path.extension().is_none_or(|extension| extension != "map"));
+    let named = entries
+        .filter_map(|(path, bytes)| Some((path.to_str()?.split_once(dir)?.1.to_owned(), bytes)));
     named.collect()
 }
 
-/// Kills a node's process, and gives the memory that this frees per core. So nothing that the process holds is overlooked.
-pub(super) fn kill_and_weigh(node: &Node, held_bytes: fn() -> isize) -> u64 {
+/// Kills a node's process, and returns the bytes of memory that this frees per core. Measuring this
+/// way misses nothing that the process held.
+///
+/// # Panics
+/// If the result exceeds [`MEMORY_BYTES_MAX`].
+pub(super) fn kill_and_weigh/*>kill_and_measure_memory*/(node: &Node, held_bytes: fn() -> isize) -> u64 {
     let cores = node.brokers().len().max(1) as u64;
-    let before = held_bytes();
+    let bytes_before = held_bytes();
     node.kill();
-    let bytes = u64::try_from(before - held_bytes()).unwrap_or(0) / cores;
+    let bytes = u64::try_from(bytes_before - held_bytes()).unwrap_or(0) / cores;
     assert!(
         bytes <= MEMORY_BYTES_MAX,
         "node {} holds {bytes} bytes per core",

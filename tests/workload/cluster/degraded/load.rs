@@ -1,4 +1,5 @@
-//! The clients of a run: an old producer and an old consumer per partition, and new clients all the time.
+//! The clients of a run: one long-lived producer and consumer per partition, and a steady stream of
+//! short-lived clients.
 
 use std::time::Duration;
 
@@ -11,36 +12,42 @@ use super::client::Client;
 use crate::batch::{Kind, value_batch};
 use crate::cluster::client::{Context, Records};
 
-/// An old producer writes one record of this size, and waits for this time after its acknowledgement.
+/// The size of each record that a long-lived producer writes.
 pub(super) const RECORD_BYTES: u64 = 16 << 10;
-const RECORD_EVERY: Duration = Duration::from_millis(200);
-const NEW_CLIENT_MS_MAX: u64 = 1_500;
+/// How long a long-lived producer pauses after each acknowledgement.
+const RECORD_EVERY/*>PRODUCE_PAUSE*/: Duration = Duration::from_millis(200);
+/// The longest pause between the starts of two short-lived clients.
+const NEW_CLIENT_MS_MAX/*>NEW_CLIENT_PAUSE_MS_MAX*/: u64 = 1_500;
 
-/// Clones share it.
+/// Runs the producers and consumers of a run, and tracks their progress. Clones share the state.
 #[derive(Clone)]
-pub(super) struct Load {
+pub(super) struct Load/*>ClientLoad*/ {
     pub(super) cx: Context,
-    /// By key.
+    /// The progress of each partition's long-lived producer, indexed by [`Key`].
     progress: Shared<Vec<Progress>>,
-    processes: Shared<u32>,
-    /// How long the slowest operation took.
-    pub(super) longest: Shared<Duration>,
+    /// The number of process ids that clients have been given for the history.
+    processes/*>process_count*/: Shared<u32>,
+    /// The duration of the slowest operation of any client.
+    pub(super) longest/*>latency_max*/: Shared<Duration>,
 }
 
+/// How far the long-lived producer of a partition has got.
 #[derive(Clone, Copy, Default)]
-struct Progress {
-    /// Records of the old producer that were acknowledged.
-    count: u64,
-    /// Behind the last of them.
+struct Progress/*>ProducerProgress*/ {
+    /// The number of records that were acknowledged.
+    count/*>acknowledged_count*/: u64,
+    /// The offset after the last acknowledged record.
     end: Offset,
 }
 
 /// An idempotent producer of one partition.
-struct Producer {
+struct Producer/*>IdempotentProducer*/ {
+    /// The producer's identity in the history.
     process: Process,
+    /// The partition that the producer writes to.
     key: Key,
     id: ProducerId,
-    sequence: i32,
+    sequence/*>next_sequence*/: i32,
 }
 
 impl Load {
@@ -53,7 +60,7 @@ impl Load {
         }
     }
 
-    /// Starts the clients. They end when the gate closes.
+    /// Starts the clients. They run until the returned gate is closed.
     pub(super) fn start(&self) -> Gate {
         let gate = Gate::new();
         for key in self.cx.all_keys() {
@@ -64,30 +71,32 @@ impl Load {
         gate
     }
 
-    /// How many records the old producer of each partition has written.
-    pub(super) fn counts(&self) -> Vec<u64> {
+    /// Returns how many records the long-lived producer of each partition has written.
+    pub(super) fn counts/*>acknowledged_counts*/(&self) -> Vec<u64> {
         self.progress
-            .with(|all| all.iter().map(|one| one.count).collect())
+            .with(|partitions| partitions.iter().map(|progress| progress.count).collect())
     }
 
-    /// A new client bootstraps, writes a record, reads it, and commits its offset. Gives that offset.
-    pub(super) async fn visit(&self, key: Key) -> Offset {
+    /// Writes one record, reads it back and commits an offset, each through a newly bootstrapped
+    /// client. Returns the record's offset.
+    pub(super) async fn visit/*>run_short_lived_client*/(&self, key: Key) -> Offset {
         let mut client = self.client(key);
         let mut producer = self.producer(key, &mut client).await;
         let offset = self.write(&mut producer, &mut client, 0).await;
-        let behind = Offset(offset.0 + 1);
-        // Not the connections of the producer: it would know a node that works.
-        self.read(producer.process, key, &mut self.client(key), offset..behind)
+        let next_offset = Offset(offset.0 + 1);
+        // Use a new client, because the producer's has already found a node that works.
+        self.read(producer.process, key, &mut self.client(key), offset..next_offset)
             .await;
         let group = format!("group {}", producer.process.0);
         assert_eq!(
-            self.client(key).commit(&group, behind).await,
-            behind,
+            self.client(key).commit(&group, next_offset).await,
+            next_offset,
             "{group}"
         );
         offset
     }
 
+    /// Spawns a task that holds the gate until it ends. Does nothing if the gate is closed.
     fn spawn(&self, gate: &Gate, task: impl Future<Output = ()> + 'static) {
         if let Some(pass) = gate.enter() {
             self.cx.rt.spawn(async move {
@@ -97,7 +106,8 @@ impl Load {
         }
     }
 
-    async fn welcome(self, gate: Gate) {
+    /// Starts short-lived clients of random partitions until the gate closes.
+    async fn welcome/*>spawn_short_lived_clients*/(self, gate: Gate) {
         let rt = &self.cx.rt;
         while !gate.is_closed() {
             let key = Key((rt.random() % self.cx.keys.len() as u64) as u32);
@@ -110,13 +120,14 @@ impl Load {
         }
     }
 
-    async fn produce(self, key: Key, gate: Gate) {
+    /// Runs the long-lived producer of a partition until the gate closes.
+    async fn produce/*>run_producer*/(self, key: Key, gate: Gate) {
         let mut client = self.client(key);
         let mut producer = self.producer(key, &mut client).await;
         while !gate.is_closed() {
             let offset = self.write(&mut producer, &mut client, RECORD_BYTES).await;
-            self.progress.with(|all| {
-                let progress = &mut all[key.0 as usize];
+            self.progress.with(|partitions| {
+                let progress = &mut partitions[key.0 as usize];
                 progress.count += 1;
                 progress.end = Offset(offset.0 + 1);
             });
@@ -124,30 +135,34 @@ impl Load {
         }
     }
 
-    async fn consume(self, key: Key, gate: Gate) {
+    /// Runs the long-lived consumer of a partition until the gate closes.
+    async fn consume/*>run_consumer*/(self, key: Key, gate: Gate) {
         let mut client = self.client(key);
         let process = self.process();
         let mut position = Offset(0);
         while !gate.is_closed() {
-            let end = self.progress.with(|all| all[key.0 as usize].end);
+            let end = self.progress.with(|partitions| partitions[key.0 as usize].end);
             position = self.read(process, key, &mut client, position..end).await;
         }
     }
 
-    fn client(&self, key: Key) -> Client {
+    /// Creates a client of a partition, with all nodes as its bootstrap addresses.
+    fn client/*>new_client*/(&self, key: Key) -> Client {
         let Context { rt, nodes, .. } = &self.cx;
         let bootstrap = nodes.iter().map(|node| node.address()).collect();
         Client::new(rt, self.cx.partition(key), bootstrap, self.longest.clone())
     }
 
-    fn process(&self) -> Process {
+    /// Returns a new id under which a client appears in the history.
+    fn process/*>next_process*/(&self) -> Process {
         self.processes.with(|count| {
             *count += 1;
             Process(*count)
         })
     }
 
-    async fn producer(&self, key: Key, client: &mut Client) -> Producer {
+    /// Creates an idempotent producer, whose id is requested through `client`.
+    async fn producer/*>new_producer*/(&self, key: Key, client: &mut Client) -> Producer {
         Producer {
             process: self.process(),
             key,
@@ -156,10 +171,11 @@ impl Load {
         }
     }
 
+    /// Writes one record, enters the write in the history, and returns its offset.
     async fn write(&self, producer: &mut Producer, client: &mut Client, bytes: u64) -> Offset {
         let cx = &self.cx;
         let key = producer.key;
-        // Compaction bounds a partition only if its keys come again.
+        // Compaction bounds the size of a partition only if its keys repeat.
         let mut values = cx.values(2);
         values.retain(|value| value.shares_its_key());
         values.truncate(1);
@@ -188,17 +204,18 @@ impl Load {
         base
     }
 
-    /// Reads the first records of what is `owed`, or waits a moment for new ones. Gives where to go on.
+    /// Fetches once from the start of `acknowledged`, and enters the read in the history. If the
+    /// range is empty, the fetch waits briefly for new records. Returns the next offset to read.
     async fn read(
         &self,
         process: Process,
         key: Key,
         client: &mut Client,
-        owed: std::ops::Range<Offset>,
+        acknowledged: std::ops::Range<Offset>,
     ) -> Offset {
         let view = View::All;
         let poll = self.cx.invoke(process, Action::Poll { key, view });
-        let (from, fetched) = client.read(owed.start, owed.end).await;
+        let (from, fetched) = client.read(acknowledged.start, acknowledged.end).await;
         let Records { found, next } = Records::of(&fetched, from.0, view);
         self.cx.complete(poll, Outcome::Read { records: found });
         Offset(next)

@@ -1,15 +1,20 @@
-//! One node is dead, slow, full or half cut off for the whole run, and the others go on.
+//! The workload `degraded`: one node is dead, slow, full or partly cut off for the whole run, and
+//! the others must keep serving.
 //!
-//! Fault model: one of the [`LASTING_FAULTS`], of one node out of three or five. Clients reach all nodes, and speak Kafka's protocol.
+//! Fault model: one node of three or five has one of the [`LASTING_FAULTS`]. Clients reach all
+//! nodes, and use Kafka's protocol.
 //!
 //! Properties:
 //!
-//! - **Progress** (`client.rs`, `load.rs`): each request of old and new clients succeeds within a bound.
-//! - **Bounds** (`bounds.rs`): partitions get many times their retention, and no node's disk or memory grows with that.
-//! - **Truth** (`answers.rs`): what `corelog cluster health` and `may-stop` say at random moments is tested.
+//! - **Progress** (`client.rs`, `load.rs`): each operation of long-lived and new clients succeeds
+//!   within a time limit.
+//! - **Bounds** (`bounds.rs`): partitions receive many times their retention, and no node's disk
+//!   usage or memory grows with it.
+//! - **True verdicts** (`health_checker.rs`): positive verdicts of `corelog cluster health` and
+//!   `may-stop` are correct, whenever the commands run.
 //! - The history has no anomaly, and the cluster is healthy again after the fault.
 
-mod answers;
+mod answers/*>health_checker*/;
 mod bounds;
 mod client;
 mod load;

@@ -1,16 +1,17 @@
-//! What can be wrong with one node for a long time.
+//! The faults that last for a whole run, and the node that has one.
 
 use std::cell::Cell;
 
 use crate::cluster::nemesis::Fault;
 use crate::cluster::node::Node;
 
-/// Seeds take these in turn, so any ten in a row have all of them.
+/// The faults that a node may have for a whole run. Seeds take them in turn, so any ten consecutive
+/// seeds cover all of them.
 pub const LASTING_FAULTS: [Fault; 10] = [
     Fault::Kill,
     Fault::PowerLoss,
     Fault::SlowDisk(100, 2000),
-    // Less than producers write.
+    // In KiB per second. This is less than the producers write.
     Fault::SlowNetwork(64, 192),
     Fault::Stutter,
     Fault::FullDisk(0, 1),
@@ -20,19 +21,21 @@ pub const LASTING_FAULTS: [Fault; 10] = [
     Fault::CutOff,
 ];
 
-/// A fault, and the node that has it.
+/// The node that has the run's lasting fault.
 pub(super) struct Victim {
     pub node: Node,
     pub fault: Fault,
+    /// Whether the fault has begun and not yet ended.
     pub is_faulty: Cell<bool>,
 }
 
 impl Victim {
-    /// Whether this node has the fault now.
-    pub(super) fn is(&self, node: &Node) -> bool {
+    /// Returns whether `node` is the victim and has the fault now.
+    pub(super) fn is/*>is_faulty_node*/(&self, node: &Node) -> bool {
         node.id == self.node.id && self.is_faulty.get()
     }
 
+    /// Returns whether `node` is the victim and has a slow or full disk now.
     pub(super) fn has_bad_disk(&self, node: &Node) -> bool {
         self.is(node) && matches!(self.fault, Fault::SlowDisk(..) | Fault::FullDisk(..))
     }

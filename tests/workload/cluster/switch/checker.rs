@@ -9,17 +9,21 @@ use corelog_simkafka::{ClusterView, PartitionView, TopicView};
 
 use super::ledger::{ExpectedPartition, ExpectedTopic, Ledger};
 
-/// Something that a client sees and does not expect.
-pub(super) struct Anomaly {
-    /// The kind of difference that announces it. None if no announcement excuses it.
+/// A mismatch between what a client sees at the primary and what the ledger expects.
+pub(super) struct Anomaly/*>SwitchAnomaly*/ {
+    /// The kind of [`Difference`] with which a switch can announce this anomaly. `None` if nothing
+    /// excuses it.
     pub kind: Option<DifferenceKind>,
     pub topic: String,
+    /// The consumer group, if the anomaly is about a committed offset.
     pub group: Option<&'static str>,
-    text: String,
+    /// The anomaly's label, such as `record-lost`, followed by the details.
+    text/*>message*/: String,
 }
 
 impl Anomaly {
-    pub(super) fn is_named_by(&self, difference: &Difference) -> bool {
+    /// Returns whether a difference that the switch reported covers this anomaly.
+    pub(super) fn is_named_by/*>is_announced_by*/(&self, difference: &Difference) -> bool {
         let names_topic = difference.topic.as_ref() == Some(&self.topic);
         match (self.kind, difference.kind) {
             (None, _) => false,
@@ -29,20 +33,20 @@ impl Anomaly {
                 difference.group.as_deref() == self.group
             }
             (Some(DifferenceKind::Settings), DifferenceKind::Settings) => {
-                // The second word of the text is the setting's name.
+                // The second word of the message is the setting's name.
                 let setting = self.text.split(' ').nth(1);
                 names_topic && setting.is_some_and(|name| difference.message.contains(name))
             }
-            (Some(kind), named) => kind == named && names_topic,
+            (Some(kind), announced) => kind == announced && names_topic,
         }
     }
 
-    pub(super) fn new(kind: Option<DifferenceKind>, topic: &str, text: String) -> Self {
+    pub(super) fn new(kind: Option<DifferenceKind>, topic: &str, message: String) -> Self {
         Self {
             kind,
             topic: topic.to_owned(),
             group: None,
-            text,
+            text: message,
         }
     }
 }
@@ -53,69 +57,71 @@ impl fmt::Display for Anomaly {
     }
 }
 
-pub(super) fn anomalies(ledger: &Ledger, view: &ClusterView) -> Vec<Anomaly> {
-    let of_topics =
-        |name, text: &str| Anomaly::new(Some(DifferenceKind::Topics), name, text.into());
-    let mut found = Vec::new();
+/// Returns all mismatches between the ledger and a cluster's topics, records and committed offsets.
+pub(super) fn anomalies/*>find_anomalies*/(ledger: &Ledger, view: &ClusterView) -> Vec<Anomaly> {
+    let topic_anomaly =
+        |name, message: &str| Anomaly::new(Some(DifferenceKind::Topics), name, message.into());
+    let mut anomalies = Vec::new();
     for (name, expected) in &ledger.topics {
         match view.topics.get(*name) {
-            Some(seen) => found.extend(topic_anomalies(ledger, name, expected, seen)),
-            None => found.push(of_topics(name, "topic-missing: it does not exist")),
+            Some(actual) => anomalies.extend(topic_anomalies(ledger, name, expected, actual)),
+            None => anomalies.push(topic_anomaly(name, "topic-missing: it does not exist")),
         }
     }
     for name in view.topics.keys().map(String::as_str) {
         if !ledger.topics.contains_key(name) && !ledger.strays.contains(name) {
-            found.push(of_topics(name, "topic-back: it was deleted"));
+            anomalies.push(topic_anomaly(name, "topic-back: it was deleted"));
         }
     }
     for key in BTreeSet::from_iter(ledger.offsets.keys().chain(view.offsets.keys())) {
-        let (group, at) = key;
+        let (group, partition) = key;
         let expected = ledger.offsets.get(key);
-        let seen = view.offsets.get(key);
-        if expected != seen
-            && ledger.topics.contains_key(&*at.topic)
-            && view.topics.contains_key(&at.topic)
+        let actual = view.offsets.get(key);
+        if expected != actual
+            && ledger.topics.contains_key(&*partition.topic)
+            && view.topics.contains_key(&partition.topic)
         {
-            let text = format!(
-                "offset-changed: {group} has {seen:?} for {expected:?}, partition {}",
-                at.partition
+            let message = format!(
+                "offset-changed: {group} has {actual:?} for {expected:?}, partition {}",
+                partition.partition
             );
-            found.push(Anomaly {
+            anomalies.push(Anomaly {
                 group: Some(group),
-                ..Anomaly::new(Some(DifferenceKind::Groups), &at.topic, text)
+                ..Anomaly::new(Some(DifferenceKind::Groups), &partition.topic, message)
             });
         }
     }
-    found
+    anomalies
 }
 
-fn topic_anomalies(
+/// Returns the mismatches in one topic's settings, partition count and records.
+fn topic_anomalies/*>find_topic_anomalies*/(
     ledger: &Ledger,
     name: &str,
     expected: &ExpectedTopic,
-    seen: &TopicView,
+    actual: &TopicView,
 ) -> Vec<Anomaly> {
-    let mut found = Vec::new();
-    let mut note = |kind, text| found.push(Anomaly::new(kind, name, text));
+    let mut anomalies = Vec::new();
+    let mut report = |kind, message| anomalies.push(Anomaly::new(kind, name, message));
     for (key, value) in &expected.settings {
-        let now = &seen.settings[key];
-        if now != value {
-            note(
+        let actual_value = &actual.settings[key];
+        if actual_value != value {
+            report(
                 Some(DifferenceKind::Settings),
-                format!("setting-changed: {key} is {now:?} for {value:?}"),
+                format!("setting-changed: {key} is {actual_value:?} for {value:?}"),
             );
         }
     }
-    if expected.partitions.len() != seen.partitions.len() {
-        note(
+    if expected.partitions.len() != actual.partitions.len() {
+        report(
             Some(DifferenceKind::Partitions),
-            format!("partitions-changed: there are {}", seen.partitions.len()),
+            format!("partitions-changed: there are {}", actual.partitions.len()),
         );
     }
-    for (index, (partition, seen)) in expected.partitions.iter().zip(&seen.partitions).enumerate() {
-        let place = format!(
+    for (index, (partition, actual)) in expected.partitions.iter().zip(&actual.partitions).enumerate() {
+        let location = format!(
             "partition {index} with offsets {}..{}",
-            seen.start, seen.end
+            actual.start, actual.end
         );
         let is_uncommitted = |record: &&OwnedRecord| {
             record
@@ -123,33 +129,34 @@ fn topic_anomalies(
                 .as_ref()
                 .is_some_and(|key| ledger.uncommitted_keys.contains(key))
         };
-        if let Some(record) = seen.records.iter().find(is_uncommitted) {
-            note(
+        if let Some(record) = actual.records.iter().find(is_uncommitted) {
+            report(
                 None,
-                format!("aborted-read: offset {} of {place}", record.offset),
+                format!("aborted-read: offset {} of {location}", record.offset),
             );
         }
-        if let Some(text) = record_anomaly(expected, partition, seen) {
-            note(
+        if let Some(message) = record_anomaly(expected, partition, actual) {
+            report(
                 Some(DifferenceKind::Partitions),
-                format!("{text} of {place}"),
+                format!("{message} of {location}"),
             );
         }
     }
-    found
+    anomalies
 }
 
-/// The first record that is wrong. Records of unanswered writes may exist or not.
-fn record_anomaly(
+/// Describes the first record of a partition that is lost, altered, or back after its deletion.
+/// Records of unacknowledged writes may be present or absent.
+fn record_anomaly/*>find_record_anomaly*/(
     topic: &ExpectedTopic,
     expected: &ExpectedPartition,
-    seen: &PartitionView,
+    actual: &PartitionView,
 ) -> Option<String> {
-    if seen.end < expected.end {
+    if actual.end < expected.end {
         return Some(format!("record-lost: below the end {}", expected.end));
     }
-    let by_offset = BTreeMap::from_iter(seen.records.iter().map(|record| (record.offset, record)));
-    let seen_by_key = BTreeMap::from_iter(seen.records.iter().map(|record| (&record.key, record)));
+    let by_offset = BTreeMap::from_iter(actual.records.iter().map(|record| (record.offset, record)));
+    let actual_by_key = BTreeMap::from_iter(actual.records.iter().map(|record| (&record.key, record)));
     let last_by_key = BTreeMap::from_iter(
         expected
             .records
@@ -157,18 +164,19 @@ fn record_anomaly(
             .map(|record| (&record.key, record.offset)),
     );
     let owed = expected.records.range(expected.start..);
-    for (offset, record) in owed.take_while(|(offset, _)| **offset < seen.last_stable) {
-        // Where retention has overtaken the mirror, expired records are missing above its log start.
+    for (offset, record) in owed.take_while(|(offset, _)| **offset < actual.last_stable) {
+        // Where retention has overtaken the mirror, expired records are missing above its start.
         let is_expired = Some(record.timestamp) <= topic.expired_until;
         let is_replaced = topic.was_compacted && last_by_key[&record.key] > *offset;
         match by_offset.get(offset) {
-            Some(found) if *found != record => {
+            Some(stored) if *stored != record => {
                 return Some(format!("record-altered: offset {offset}"));
             }
             Some(_) => {}
             None if is_expired || is_replaced => {}
+            // Compaction may remove a tombstone, but only together with the key's older values.
             None if topic.was_compacted && record.value.is_none() => {
-                if let Some(older) = seen_by_key
+                if let Some(older) = actual_by_key
                     .get(&record.key)
                     .filter(|last| last.value.is_some())
                 {

@@ -1,4 +1,4 @@
-//! What clients have been acknowledged, and so expect of the primary.
+//! Tracks what was acknowledged to clients, and so what they expect of the primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,106 +8,127 @@ use corelog_client::TopicPartition;
 use corelog_record::OwnedRecord;
 use corelog_simkafka::{ClusterView, GroupOffsets, TopicView};
 
-/// Messages are searched for the names of topics and groups, so no name is a part of another.
+/// The names of the consumer groups. The operator searches messages for names, so no name of a
+/// group or topic contains another.
 pub(super) const GROUPS: [&str; 2] = ["billing", "shipping"];
+/// The names that topics may have. The first topic is never deleted.
 pub(super) const TOPICS: [&str; 6] = ["app.a", "app.b", "app.c", "app.d", "app.e", "app.f"];
-pub(super) const PATTERN: &str = "app.*";
+/// The pattern that selects all of [`TOPICS`] for mirroring.
+pub(super) const PATTERN/*>TOPIC_PATTERN*/: &str = "app.*";
+/// The `delete.retention.ms` below which the mirror may miss tombstones during an outage.
+const SAFE_TOMBSTONE_RETENTION_MS_MIN: i64 = 60_000;
 
+/// The topics, records and committed offsets that clients expect of the primary.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct Ledger/*>SwitchLedger*/ {
     pub topics: BTreeMap<&'static str, ExpectedTopic>,
+    /// The committed offsets that the primary must have.
     pub offsets: GroupOffsets,
-    /// Offsets that clients have committed at the standby. They count from the next switch on.
+    /// The offsets that clients have committed at the standby. They are expected from the next
+    /// switch on.
     pub standby_offsets: GroupOffsets,
-    /// The keys of records whose transaction nobody has tried to commit.
+    /// The keys of transactional records whose commit was never attempted. They must stay
+    /// invisible.
     pub uncommitted_keys: BTreeSet<Bytes>,
-    /// Topics and groups for which a switch has a reason to refuse.
+    /// The topics and groups that give a switch a valid reason to refuse.
     pub obstacles: BTreeSet<&'static str>,
-    /// Topics that a switch has left behind, or that the operator has given up. Nobody uses them.
-    pub strays: BTreeSet<&'static str>,
-    /// Names that each cluster has given to a topic of its own. When the destination deletes its
-    /// topic, the source's gets a mirror, as the remedy of that difference promises.
-    pub namesakes: BTreeSet<&'static str>,
+    /// The topics that a switch has left behind, or that the operator has given up. No client uses
+    /// them.
+    pub strays/*>abandoned_topics*/: BTreeSet<&'static str>,
+    /// The names under which both clusters have created a topic independently. When the destination
+    /// deletes its topic, the source's topic is mirrored, as the remedy for that difference
+    /// promises.
+    pub namesakes/*>conflicting_names*/: BTreeSet<&'static str>,
 }
 
+/// The settings and partitions that a topic must have at the primary.
 #[derive(Default)]
 pub(super) struct ExpectedTopic {
     pub settings: BTreeMap<String, String>,
     pub partitions: Vec<ExpectedPartition>,
-    /// Retention may have deleted the records up to this timestamp, inclusive.
-    pub expired_until: Option<TimestampMs>,
+    /// The latest timestamp of records that retention may have deleted.
+    pub expired_until/*>expired_through*/: Option<TimestampMs>,
+    /// Whether the topic has ever had the cleanup policy `compact`.
     pub was_compacted: bool,
 }
 
+/// The offsets and records that a partition must have at the primary.
 #[derive(Default)]
 pub(super) struct ExpectedPartition {
     /// The highest log start of any primary. A standby may keep records below it.
     pub start: Offset,
-    /// The log ends here or later.
+    /// The lowest log end offset that the primary may have.
     pub end: Offset,
-    /// The committed records, also those that compaction may have removed.
+    /// The committed records, including those that compaction may have removed.
     pub records: BTreeMap<Offset, OwnedRecord>,
 }
 
-/// The entry of [`TOPICS`] with this name.
-pub(super) fn known_topic(name: &str) -> &'static str {
+/// Returns the entry of [`TOPICS`] that equals `name`, for its static lifetime.
+pub(super) fn known_topic/*>static_topic_name*/(name: &str) -> &'static str {
     TOPICS
         .into_iter()
-        .find(|known| *known == name)
-        .expect("nobody creates other topics")
+        .find(|topic| *topic == name)
+        .expect("the workload creates no other topics")
 }
 
 impl Ledger {
-    pub(super) fn partition(&mut self, at: &TopicPartition) -> &mut ExpectedPartition {
-        &mut self.topic(&at.topic).partitions[at.partition.0 as usize]
+    pub(super) fn partition/*>partition_mut*/(&mut self, topic_partition: &TopicPartition) -> &mut ExpectedPartition {
+        &mut self.topic(&topic_partition.topic).partitions[topic_partition.partition.0 as usize]
     }
 
-    pub(super) fn topic(&mut self, name: &str) -> &mut ExpectedTopic {
+    pub(super) fn topic/*>topic_mut*/(&mut self, name: &str) -> &mut ExpectedTopic {
         self.topics
             .get_mut(name)
             .expect("clients use topics that exist")
     }
 
-    pub(super) fn acknowledge(&mut self, at: &TopicPartition, record: OwnedRecord) {
-        let partition = self.partition(at);
-        partition.end = partition.end.max(record.offset.plus(1));
-        let before = partition.records.insert(record.offset, record);
-        assert_eq!(before, None, "offset-reused: {at}");
+    /// Adds an acknowledged record to those that are expected.
+    ///
+    /// # Panics
+    /// If another record was acknowledged at the same offset.
+    pub(super) fn acknowledge(&mut self, topic_partition: &TopicPartition, record: OwnedRecord) {
+        let expected = self.partition(topic_partition);
+        expected.end = expected.end.max(record.offset.plus(1));
+        let previous = expected.records.insert(record.offset, record);
+        assert_eq!(previous, None, "offset-reused: {topic_partition}");
     }
 
+    /// Stops expecting a topic and its committed offsets.
     pub(super) fn remove_topic(&mut self, name: &str) {
         self.topics.remove(name);
-        self.offsets.retain(|(_, at), _| at.topic != name);
-        self.standby_offsets.retain(|(_, at), _| at.topic != name);
+        self.offsets.retain(|(_, topic_partition), _| topic_partition.topic != name);
+        self.standby_offsets.retain(|(_, topic_partition), _| topic_partition.topic != name);
     }
 
-    /// Expects the offsets, settings and log bounds of a view that has been checked.
-    pub(super) fn adopt(&mut self, view: &ClusterView) {
+    /// Makes the committed offsets, settings and log bounds of a checked view the expected ones.
+    pub(super) fn adopt/*>adopt_view*/(&mut self, view: &ClusterView) {
         self.offsets = view.offsets.clone();
         self.offsets
-            .retain(|(_, at), _| self.topics.contains_key(&*at.topic));
+            .retain(|(_, topic_partition), _| self.topics.contains_key(&*topic_partition.topic));
         for (name, topic) in &mut self.topics {
-            let seen = &view.topics[*name];
-            topic.settings = seen.settings.clone();
-            for (partition, seen) in topic.partitions.iter_mut().zip(&seen.partitions) {
-                partition.start = partition.start.max(seen.start);
-                partition.end = seen.end;
+            let actual = &view.topics[*name];
+            topic.settings = actual.settings.clone();
+            for (partition, actual) in topic.partitions.iter_mut().zip(&actual.partitions) {
+                partition.start = partition.start.max(actual.start);
+                partition.end = actual.end;
             }
         }
     }
 
-    /// Expects a topic's records as they are. Clients give up a topic that has vanished or appeared.
+    /// Makes a topic's records in `view` the expected ones. If the topic has vanished or appeared
+    /// unexpectedly, clients abandon it.
     pub(super) fn adopt_topic(&mut self, name: &str, view: &ClusterView) {
-        if let Some((topic, seen)) = self.topics.get_mut(name).zip(view.topics.get(name)) {
-            return topic.adopt_records(seen);
+        if let Some((topic, actual)) = self.topics.get_mut(name).zip(view.topics.get(name)) {
+            return topic.adopt_records(actual);
         }
         self.remove_topic(name);
         self.strays.insert(known_topic(name));
         self.obstacles.insert(known_topic(name));
     }
 
-    /// Notes what the present settings may have removed. Call it before they change.
-    pub(super) fn apply_settings(&mut self, now: TimestampMs) {
+    /// Notes which records retention and compaction may have removed under the current settings.
+    /// Call this before the settings change.
+    pub(super) fn apply_settings/*>note_possible_cleanup*/(&mut self, now: TimestampMs) {
         for topic in self.topics.values_mut() {
             topic.was_compacted |= topic.has_policy("compact");
             if let Some(retention_ms @ 0..) = topic.number("retention.ms")
@@ -120,12 +141,13 @@ impl Ledger {
         }
     }
 
-    /// Notes that the mirror may fall behind, and so miss tombstones that are kept only briefly.
-    pub(super) fn note_outage(&mut self) {
+    /// Notes that the mirror may fall behind and miss tombstones. Each topic that keeps them only
+    /// briefly becomes an obstacle.
+    pub(super) fn note_outage/*>note_mirror_outage*/(&mut self) {
         for (name, topic) in &self.topics {
             if topic
                 .number("delete.retention.ms")
-                .is_some_and(|ms| ms < 60_000)
+                .is_some_and(|ms| ms < SAFE_TOMBSTONE_RETENTION_MS_MIN)
             {
                 self.obstacles.insert(name);
             }
@@ -134,18 +156,18 @@ impl Ledger {
 }
 
 impl ExpectedTopic {
-    pub(super) fn has_policy(&self, policy: &str) -> bool {
+    pub(super) fn has_policy/*>has_cleanup_policy*/(&self, policy: &str) -> bool {
         self.settings["cleanup.policy"].contains(policy)
     }
 
-    /// Expects these records from now on, after a loss that the operator has accepted.
+    /// Makes the records in `view` the expected ones, after a loss that the operator has accepted.
     fn adopt_records(&mut self, view: &TopicView) {
         self.partitions
             .resize_with(view.partitions.len(), Default::default);
-        for (partition, seen) in self.partitions.iter_mut().zip(&view.partitions) {
-            partition.start = partition.start.clamp(seen.start, seen.end);
-            partition.end = seen.end;
-            partition.records = seen
+        for (partition, actual) in self.partitions.iter_mut().zip(&view.partitions) {
+            partition.start = partition.start.clamp(actual.start, actual.end);
+            partition.end = actual.end;
+            partition.records = actual
                 .records
                 .iter()
                 .map(|record| (record.offset, record.clone()))
@@ -153,7 +175,7 @@ impl ExpectedTopic {
         }
     }
 
-    fn number(&self, setting: &str) -> Option<i64> {
+    fn number/*>numeric_setting*/(&self, setting: &str) -> Option<i64> {
         self.settings.get(setting)?.parse().ok()
     }
 }

@@ -1,13 +1,16 @@
-//! Two clusters, with the code of `corelog mirror` between them, and several switches in a row.
+//! The workload `switch`: the code of `corelog mirror` runs between two clusters, and clients
+//! switch between them several times. A *switch* is a promotion, a failback or a failover.
 //!
 //! Properties:
 //! - After a planned switch, clients see the same topics, settings, records and offsets as before,
-//!   except for the differences that the command has named and the operator has accepted.
-//! - A failover loses nothing of a pair that was at rest. It never makes aborted records visible.
+//!   except for the differences that the command has reported and the operator has accepted.
+//! - A failover loses nothing if the mirror had caught up. It never makes aborted records visible.
 //! - The mirror changes nothing at the primary, and no offset that a client has committed.
-//! - A healthy pair switches, unless the refusal names a topic or group that gives it a reason.
+//! - A switch between healthy clusters succeeds, unless it names an *obstacle*: a topic or group
+//!   that gives it a valid reason to refuse.
 //!
-//! Start reading in `run.rs`. `ledger.rs` has what is expected, and `checker.rs` compares it.
+//! Start reading in `run.rs`. `ledger.rs` has the expected state, and `checker.rs` compares the
+//! primary with it.
 
 mod checker;
 mod ledger;

@@ -1,4 +1,4 @@
-//! Runs switches as the manual says, and has the primary checked before and after each.
+//! Runs switches as the manual describes, and checks the primary before and after each.
 
 use std::mem;
 use std::time::Duration;
@@ -13,32 +13,37 @@ use super::pair::Side;
 use super::producer;
 use super::steps::{Scene, Step};
 
-/// A healthy pair switches within this time. After a fault, a request of the mirror may take 30 s
-/// to time out, and a partition may wait as long for its last holder.
-const SWITCHES_WITHIN: Duration = Duration::from_secs(90);
-/// Time for the mirror to find a new topic, and for two of its rounds.
-const REST_MS: u64 = 14_000;
+/// The time in which a switch between healthy clusters must succeed. After a fault, a request of
+/// the mirror may take 30 s to time out, and a partition may wait as long for its last holder.
+const SWITCHES_WITHIN/*>SWITCH_TIME_MAX*/: Duration = Duration::from_secs(90);
+/// The time that the mirror gets to catch up: enough to find a new topic, and for two rounds.
+const REST_MS/*>CATCH_UP_MS*/: u64 = 14_000;
+/// How often the operator repeats a switch that fails.
+const RETRIES_MAX: i32 = 40;
 
-/// What has become of the operator's commands.
+/// Counts the outcomes of the operator's switch commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SwitchCounts {
     pub promotions: u32,
     pub failbacks: u32,
     pub failovers: u32,
+    /// The number of attempts that failed, including those that were killed.
     pub refused: u32,
+    /// The number of attempts that were killed while they ran.
     pub killed: u32,
-    /// Switches that have succeeded with `--accept`.
+    /// The number of switches that succeeded with `--accept`.
     pub accepted: u32,
 }
 
-pub(super) struct Operator {
-    pub scene: Scene,
+/// The simulated operator, who runs switches, resolves their refusals and checks their results.
+pub(super) struct Operator/*>SwitchOperator*/ {
+    pub scenario: Scene,
     pub counts: SwitchCounts,
 }
 
 impl Operator {
-    /// A promotion or a failback.
-    pub(super) async fn switch(&mut self, switch: Switch) {
+    /// Runs a promotion or a failback, and checks that it changed only what it announced.
+    pub(super) async fn switch/*>run_planned_switch*/(&mut self, switch: Switch) {
         self.check("before the switch", |_| false).await;
         let mut output = self.insist(switch).await;
         // Only a source that was lost may have deleted records that the ledger still expects.
@@ -47,66 +52,68 @@ impl Operator {
                 .differences
                 .retain(|difference| !is_about_log_start(&difference.message));
         }
-        let old = self.scene.pair.primary;
-        match old {
+        let old_primary = self.scenario.pair.primary;
+        match old_primary {
             Side::Source => self.counts.promotions += 1,
             Side::Destination => self.counts.failbacks += 1,
         }
-        // A producer that has not moved yet must not be acknowledged.
-        let at = self.scene.any_partition();
-        producer::try_write(&self.scene.pair, old, &mut self.scene.ledger, &at).await;
+        // A producer that has not moved yet must be refused. If its record is acknowledged, the
+        // check below expects it at the new primary.
+        let partition = self.scenario.any_partition();
+        producer::try_write(&self.scenario.pair, old_primary, &mut self.scenario.ledger, &partition).await;
         let is_accepted = |anomaly: &Anomaly| {
-            let mut named = output.differences.iter();
-            named.any(|difference| {
+            let mut differences = output.differences.iter();
+            differences.any(|difference| {
                 // A safeguard that a failover has kept is not copied back, and needs no flag.
                 let is_safeguard = difference.message.contains("from its time as a standby");
-                // A client has created this topic at the standby. It outlives its namesake.
-                let is_standbys_own = anomaly.to_string().contains("topic-back")
+                // A client created this topic at the standby, so it outlives the primary's topic of
+                // the same name.
+                let is_standby_topic = anomaly.to_string().contains("topic-back")
                     && difference
                         .message
                         .contains("is not mirrored: only the destination has it");
-                (difference.severity == Severity::Blocking || is_safeguard || is_standbys_own)
+                (difference.severity == Severity::Blocking || is_safeguard || is_standby_topic)
                     && anomaly.is_named_by(difference)
             })
         };
         self.move_clients(switch, is_accepted).await;
     }
 
-    /// Loses the source, and fails over. The source stays down.
+    /// Takes the source cluster down, fails over, and checks what was lost. The source stays down.
     pub(super) async fn fail_over(&mut self) {
-        let is_at_rest = self.scene.pair.bed.chance(400) && self.rest().await;
+        let is_caught_up = self.scenario.pair.bed.chance(400) && self.rest().await;
         self.await_first_mirror().await;
         self.check("before the failover", |_| false).await;
-        self.scene.pair.lose_source();
+        self.scenario.pair.lose_source();
         let output = self.insist(Switch::Failover).await;
         self.counts.failovers += 1;
         // A restart of a leader loses the last comparison. The plan must then warn of that.
-        let is_unknown = self.scene.pair.has_faults_within(SWITCHES_WITHIN)
+        let is_loss_unknown = self.scenario.pair.has_faults_within(SWITCHES_WITHIN)
             && output.lines.iter().any(|line| {
                 line.contains("no current and complete list") || line.contains("could not be read")
             });
         let may_be_lost = |anomaly: &Anomaly| {
-            let mut named = output.differences.iter();
-            !is_at_rest || is_unknown || named.any(|difference| anomaly.is_named_by(difference))
+            let mut differences = output.differences.iter();
+            !is_caught_up || is_loss_unknown || differences.any(|difference| anomaly.is_named_by(difference))
         };
         self.move_clients(Switch::Failover, may_be_lost).await;
     }
 
-    /// Makes a standby of the source that was lost.
-    pub(super) async fn reverse(&mut self) {
-        self.scene.pair.restore_source();
-        self.scene.ledger.note_outage();
+    /// Restarts the lost source after a failover, and makes it the standby.
+    pub(super) async fn reverse/*>start_reverse_mirroring*/(&mut self) {
+        self.scenario.pair.restore_source();
+        self.scenario.ledger.note_outage();
         self.insist(Switch::PromoteReverse).await;
     }
 
-    /// Fails the seed for each anomaly at the primary that is not excused. From then on the ledger
-    /// expects what the primary has.
-    pub(super) async fn check(
+    /// Compares the primary with the ledger, and fails the seed for each anomaly that is not
+    /// excused. Returns the primary's state, which the ledger expects from then on.
+    pub(super) async fn check/*>check_primary*/(
         &mut self,
-        when: &str,
+        phase: &str,
         is_excused: impl Fn(&Anomaly) -> bool,
     ) -> ClusterView {
-        let Scene { pair, ledger, .. } = &mut self.scene;
+        let Scene { pair, ledger, .. } = &mut self.scenario;
         let bed = pair.bed.clone();
         pair.await_metadata().await;
         let view = pair.view(pair.primary).await;
@@ -115,7 +122,7 @@ impl Operator {
             if anomaly.kind.is_some() && is_excused(&anomaly) {
                 bed.tell(format!("excused: {anomaly}"));
             } else {
-                bed.fail(format!("{anomaly}, {when}"));
+                bed.fail(format!("{anomaly}, {phase}"));
             }
             ledger.adopt_topic(&anomaly.topic, &view);
         }
@@ -123,14 +130,16 @@ impl Operator {
         view
     }
 
+    /// Makes the standby the clients' primary after a switch, and checks it. Offsets that were
+    /// committed there must have stayed, and no transaction may be open.
     async fn move_clients(&mut self, switch: Switch, is_excused: impl Fn(&Anomaly) -> bool) {
-        let Scene { pair, ledger, .. } = &mut self.scene;
+        let Scene { pair, ledger, .. } = &mut self.scenario;
         pair.primary = pair.primary.other();
-        let committed = mem::take(&mut ledger.standby_offsets);
-        ledger.offsets.extend(committed.clone());
+        let standby_offsets = mem::take(&mut ledger.standby_offsets);
+        ledger.offsets.extend(standby_offsets.clone());
         let view = self.check(&format!("after {switch:?}"), &is_excused).await;
-        let bed = &self.scene.pair.bed;
-        for (key, commit) in committed {
+        let bed = &self.scenario.pair.bed;
+        for (key, commit) in standby_offsets {
             if view.offsets.get(&key) != Some(&commit) {
                 bed.fail(format!(
                     "commit-overwritten: {key:?} had {commit:?}, after {switch:?}"
@@ -141,8 +150,8 @@ impl Operator {
             let is_open = topic
                 .partitions
                 .iter()
-                .any(|seen| seen.last_stable < seen.end);
-            let ledger = &self.scene.ledger;
+                .any(|partition| partition.last_stable < partition.end);
+            let ledger = &self.scenario.ledger;
             let open = Anomaly::new(
                 Some(DifferenceKind::Topics),
                 name,
@@ -156,26 +165,28 @@ impl Operator {
         }
     }
 
-    /// Lets the mirror catch up. True if nothing can have held it up.
-    async fn rest(&mut self) -> bool {
-        let bed = self.scene.pair.bed.clone();
-        if self.scene.pair.has_faults_within(SWITCHES_WITHIN) {
+    /// Waits for the mirror to catch up, checks its status, and returns true. Returns false at once
+    /// if a recent fault may delay the mirror.
+    async fn rest/*>let_mirror_catch_up*/(&mut self) -> bool {
+        let bed = self.scenario.pair.bed.clone();
+        if self.scenario.pair.has_faults_within(SWITCHES_WITHIN) {
             return false;
         }
-        bed.tell("rest");
+        bed.tell("let the mirror catch up");
         bed.sleep_ms(REST_MS).await;
         self.check_status().await;
         true
     }
 
-    /// At rest, `status` names each topic, and a group that is safe to move has its offsets.
+    /// Checks `mirror status` after the mirror has caught up. It must list each topic, and each
+    /// group that it reports as safe to move must have its offsets at the destination.
     async fn check_status(&mut self) {
-        let Scene { pair, ledger, .. } = &mut self.scene;
+        let Scene { pair, ledger, .. } = &mut self.scenario;
         let status = pair
             .commands
             .status(&pair.mirror_rt)
             .await
-            .expect("a healthy cluster gives its status");
+            .expect("a healthy cluster reports its status");
         let text = format!("{status:?}");
         pair.bed.tell(&text);
         for name in ledger.topics.keys().filter(|name| !text.contains(**name)) {
@@ -184,23 +195,24 @@ impl Operator {
         }
         let view = pair.view(Side::Destination).await;
         for (key, commit) in &ledger.offsets {
-            let (group, at) = key;
+            let (group, partition) = key;
             let is_safe = status
                 .groups
                 .iter()
                 .any(|row| row.group == *group && row.safe_to_move);
-            let is_mirrored = status.topics.iter().any(|row| row.topic == at.topic);
+            let is_mirrored = status.topics.iter().any(|row| row.topic == partition.topic);
             let expected = ledger.standby_offsets.get(key).unwrap_or(commit);
             if is_safe && is_mirrored && view.offsets.get(key) != Some(expected) {
                 pair.bed
-                    .fail(format!("falsely-safe: {group} lacks {expected:?} in {at}"));
+                    .fail(format!("falsely-safe: {group} lacks {expected:?} in {partition}"));
             }
         }
     }
 
-    /// A failover needs at least one mirror.
+    /// Waits until the destination has a mirror of the first topic. A failover needs at least one
+    /// mirror.
     async fn await_first_mirror(&self) {
-        let pair = &self.scene.pair;
+        let pair = &self.scenario.pair;
         let exists = || {
             let mut brokers = pair
                 .nodes(Side::Destination)
@@ -214,15 +226,19 @@ impl Operator {
         );
     }
 
-    /// Repeats a command until it succeeds. Only the first attempt meets new faults.
-    async fn insist(&mut self, switch: Switch) -> SwitchOutput {
-        let bed = self.scene.pair.bed.clone();
+    /// Repeats a switch until it succeeds, and resolves what it refuses in between. Only the first
+    /// attempt meets new faults.
+    ///
+    /// # Panics
+    /// If the switch keeps failing.
+    async fn insist/*>run_until_success*/(&mut self, switch: Switch) -> SwitchOutput {
+        let bed = self.scenario.pair.bed.clone();
         let output = Shared::new(SwitchOutput::default());
         let mut accept = Vec::new();
-        self.scene.abandon_transaction();
+        self.scenario.abandon_transaction();
         let mut outcome = self.disturbed_attempt(switch, &output).await;
         let mut deadline = bed.rt.now() + SWITCHES_WITHIN;
-        for attempt in 0..40 {
+        for attempt in 0..RETRIES_MAX {
             let Err(refusal) = &outcome else { break };
             bed.tell(format!("{switch:?} fails: {refusal}"));
             self.counts.refused += 1;
@@ -231,7 +247,7 @@ impl Operator {
             } else if bed.rt.now() > deadline {
                 break;
             }
-            let pair = &self.scene.pair;
+            let pair = &self.scenario.pair;
             pair.outlast_faults().await;
             bed.sleep_ms(500 << attempt.min(4)).await;
             bed.tell(format!("{switch:?}, accepting {accept:?}"));
@@ -252,45 +268,47 @@ impl Operator {
         output
     }
 
-    /// Runs a command while producers write, and perhaps kills it or harms a node meanwhile.
-    async fn disturbed_attempt(
+    /// Runs a switch once while producers write. Meanwhile the command may be killed, and nodes may
+    /// get faults.
+    async fn disturbed_attempt/*>attempt_with_faults*/(
         &mut self,
         switch: Switch,
         output: &Shared<SwitchOutput>,
     ) -> Result<(), String> {
-        let scene = &mut self.scene;
-        let bed = scene.pair.bed.clone();
+        let scenario = &mut self.scenario;
+        let bed = scenario.pair.bed.clone();
         bed.tell(format!("{switch:?}"));
-        let rt = scene.pair.mirror_rt.clone();
-        let command = scene
+        let rt = scenario.pair.mirror_rt.clone();
+        let command = scenario
             .pair
             .commands
             .switch(&rt, switch, Vec::new(), output.clone());
-        let life = if bed.chance(300) {
+        let kill_after = if bed.chance(300) {
             bed.any_time(3000)
         } else {
             10 * SWITCHES_WITHIN
         };
-        let running = Task::spawn(&rt, async move |rt| timeout(rt, life, command).await);
+        let running = Task::spawn(&rt, async move |rt| timeout(rt, kill_after, command).await);
         for _ in 0..6 {
             bed.rt.sleep(bed.any_time(500)).await;
             if running.is_finished() {
                 break;
             }
-            if scene.has(Step::HarmNode) && bed.chance(100) {
-                scene.harm_node();
+            if scenario.has(Step::HarmNode) && bed.chance(100) {
+                scenario.harm_node();
             }
-            let at = scene.any_partition();
-            producer::try_write(&scene.pair, scene.pair.primary, &mut scene.ledger, &at).await;
+            let partition = scenario.any_partition();
+            producer::try_write(&scenario.pair, scenario.pair.primary, &mut scenario.ledger, &partition).await;
         }
         running.await.unwrap_or_else(|_| {
             self.counts.killed += 1;
-            Err("it is killed".into())
+            Err("the command was killed".into())
         })
     }
 
-    /// Removes or accepts the obstacles that a refusal names. False if it has no valid reason.
-    async fn remedy(&mut self, refusal: &str, accept: &mut Vec<DifferenceKind>) -> bool {
+    /// Removes the obstacles that a refusal names, or adds their kinds to `accept`. Returns false
+    /// if the refusal has no valid reason.
+    async fn remedy/*>resolve_refusal*/(&mut self, refusal: &str, accept: &mut Vec<DifferenceKind>) -> bool {
         let mut has_reason = false;
         // These lines only report the state of each topic.
         let is_cause =
@@ -302,9 +320,10 @@ impl Operator {
         has_reason
     }
 
-    /// Handles a line about what an earlier switch has left.
-    async fn remedy_past(&mut self, line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
-        let Scene { pair, ledger, .. } = &mut self.scene;
+    /// Resolves a line of a refusal that is about the leftovers of an earlier switch. Returns
+    /// whether it did.
+    async fn remedy_past/*>resolve_leftover*/(&mut self, line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
+        let Scene { pair, ledger, .. } = &mut self.scenario;
         // The standby was a primary, and may have deleted records that its mirror has kept.
         if is_about_log_start(line) && self.counts.promotions + self.counts.failovers > 0 {
             return accept_offer(line, accept);
@@ -325,24 +344,28 @@ impl Operator {
         } else if line.contains("only the source has this partition")
             && ledger.topics.contains_key(name)
         {
-            self.scene.add_partition(name).await;
+            self.scenario.add_partition(name).await;
         } else {
             return false;
         }
         true
     }
 
-    /// Handles a line about an obstacle of the ledger. A topic is given up in both clusters.
-    async fn remedy_obstacle(&mut self, line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
-        let Scene { pair, ledger, .. } = &mut self.scene;
+    /// Resolves a line of a refusal that names one of the ledger's obstacles. Returns whether it
+    /// did.
+    ///
+    /// Unless the operator accepts the difference, a group is deleted at the standby, and a topic
+    /// in both clusters.
+    async fn remedy_obstacle/*>resolve_obstacle*/(&mut self, line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
+        let Scene { pair, ledger, .. } = &mut self.scenario;
         let mut names = GROUPS.into_iter().chain(TOPICS);
-        let named = names.find(|name| ledger.obstacles.contains(name) && line.contains(name));
+        let obstacle = names.find(|name| ledger.obstacles.contains(name) && line.contains(name));
         // A partition that retries or has no report must recover by itself.
-        let named = named.filter(|name| {
+        let obstacle = obstacle.filter(|name| {
             !ledger.topics.contains_key(name)
                 || !(line.contains("'retrying'") || line.contains("no mirror process"))
         });
-        let Some((name, standby)) = named.zip(pair.standby()) else {
+        let Some((name, standby)) = obstacle.zip(pair.standby()) else {
             return false;
         };
         if pair.bed.chance(500) && accept_offer(line, accept) {
@@ -364,7 +387,8 @@ impl Operator {
     }
 }
 
-/// Adds the value of `--accept` that a line offers. False if it offers no new one.
+/// Adds the value of `--accept` that a line suggests to `accept`. Returns false if the line
+/// suggests no new value.
 fn accept_offer(line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
     let kinds = [
         DifferenceKind::Topics,
@@ -378,6 +402,7 @@ fn accept_offer(line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
     offered.is_some()
 }
 
+/// Returns whether a message of the mirror is about records below one cluster's log start.
 fn is_about_log_start(message: &str) -> bool {
     message.contains("has deleted offsets") || message.contains("below the log start")
 }

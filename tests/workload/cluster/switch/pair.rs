@@ -17,30 +17,35 @@ use crate::cluster::node::Node;
 use crate::cluster::settings;
 use crate::cluster::testbed::Testbed;
 
-/// The time in which a cluster must serve a client. It spans the faults that are under way.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+/// The time in which a cluster must serve a client. It is longer than any fault in progress.
+pub(super) const PATIENCE/*>UNAVAILABILITY_MAX*/: Duration = Duration::from_secs(60);
+/// The pause before a client repeats a request that failed.
 pub(super) const RETRY_PAUSE_MS: u64 = 250;
 
-/// A cluster by its name in `mirror run`. The names stay after a switch.
+/// One of the two clusters, named by its role in `mirror run`. A switch doesn't change the names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Side {
+pub(super) enum Side/*>ClusterSide*/ {
     Source,
     Destination,
 }
 
-pub(super) struct Pair {
+/// The source and destination clusters, and the mirror process between them.
+pub(super) struct Pair/*>ClusterPair*/ {
     pub bed: Testbed,
     pub commands: MirrorCommands,
-    /// The machine of `mirror run` and of the switches.
+    /// The runtime of the machine on which `mirror run` and the switches run.
     pub mirror_rt: Runtime,
     /// The cluster that clients write to.
     pub primary: Side,
-    /// The source stays down, and has been failed over.
+    /// Whether the source is kept down for a failover.
     is_source_lost: bool,
+    /// The nodes of each cluster, indexed by [`Side`].
     nodes: [Vec<Node>; 2],
+    /// The admin client of each cluster, indexed by [`Side`].
     admins: [Admin; 2],
-    mirror: Option<Task<()>>,
-    /// When the last fault ends, or has ended.
+    /// The task of `mirror run`, if it is running. Dropping the task kills the mirror.
+    mirror/*>mirror_task*/: Option<Task<()>>,
+    /// The time at which the last fault ends or has ended. `None` before the first fault.
     faults_end: Option<Monotonic>,
 }
 
@@ -54,24 +59,25 @@ impl Side {
 }
 
 impl Pair {
-    pub(super) fn draw(sim: &Sim) -> Self {
+    /// Sets up two clusters of one or three nodes with random options. No node is started yet.
+    pub(super) fn draw/*>random*/(sim: &Sim) -> Self {
         let mut random = sim.fork_random();
-        let counts = match random.below(30) {
+        let node_counts = match random.below(30) {
             0 => [3, 3],
             1 => [3, 1],
             2 => [1, 3],
             _ => [1, 1],
         };
         // Retention and compaction act within seconds.
-        let file = [
+        let config = [
             ("log.retention.check.interval.ms", "1000"),
             ("log.cleaner.backoff.ms", "0"),
             ("offsets.topic.num.partitions", "1"),
             ("transaction.state.log.num.partitions", "1"),
         ];
-        let nodes = counts.map(|count| {
+        let nodes = node_counts.map(|count| {
             Vec::from_iter((0..count).map(|_| {
-                let mut node = Node::guarded(sim.add_host(), count, settings::flags(file.iter()));
+                let mut node = Node::guarded(sim.add_host(), count, settings::flags(config.iter()));
                 node.log = Some(corelog_log::Options {
                     scrub: corelog_log::ScrubOptions::default(),
                     ..settings::eager_log(&mut random)
@@ -89,7 +95,7 @@ impl Pair {
         let [source, destination] = addresses;
         let follow_deletes = bed.chance(400);
         bed.tell(format!(
-            "{counts:?} nodes, --follow-deletes is {follow_deletes}"
+            "{node_counts:?} nodes, --follow-deletes is {follow_deletes}"
         ));
         Self {
             commands: MirrorCommands {
@@ -109,7 +115,8 @@ impl Pair {
         }
     }
 
-    pub(super) async fn form(&self) {
+    /// Starts all nodes, and waits until both clusters have formed.
+    pub(super) async fn form/*>form_clusters*/(&self) {
         for nodes in &self.nodes {
             for node in nodes {
                 node.join(nodes);
@@ -125,12 +132,15 @@ impl Pair {
         &self.nodes[side as usize]
     }
 
-    /// The cluster that is not the primary, unless it is lost.
+    /// Returns the cluster that is not the primary, or `None` while the source is lost.
     pub(super) fn standby(&self) -> Option<Side> {
         (!self.is_source_lost).then(|| self.primary.other())
     }
 
-    /// Repeats the request until it succeeds.
+    /// Sends an admin request to a cluster until it succeeds.
+    ///
+    /// # Panics
+    /// If it still fails after [`PATIENCE`].
     pub(super) async fn send(&mut self, side: Side, request: AdminRequest) {
         self.bed.tell(format!("{side:?}: {request:?}"));
         let deadline = self.bed.rt.now() + PATIENCE;
@@ -143,7 +153,11 @@ impl Pair {
         }
     }
 
-    pub(super) async fn view(&mut self, side: Side) -> ClusterView {
+    /// Reads a cluster's topics, settings, records and committed offsets as a client sees them.
+    ///
+    /// # Panics
+    /// If that still fails after [`PATIENCE`].
+    pub(super) async fn view/*>read_view*/(&mut self, side: Side) -> ClusterView {
         let deadline = self.bed.rt.now() + PATIENCE;
         loop {
             match self.admins[side as usize].view(&GROUPS).await {
@@ -157,7 +171,7 @@ impl Pair {
         }
     }
 
-    /// Starts `mirror run` unless it runs. It is restarted after an exit, as systemd does.
+    /// Starts `mirror run` unless it is running. It is restarted after each exit, as under systemd.
     pub(super) fn start_mirror(&mut self) {
         if self.mirror.is_some() {
             return;
@@ -180,8 +194,8 @@ impl Pair {
         }
     }
 
-    /// Begins a fault of one node, which ends by itself.
-    pub(super) fn harm_node(&mut self) {
+    /// Kills, powers off or cuts off a random serving node for up to four seconds.
+    pub(super) fn harm_node/*>inject_node_fault*/(&mut self) {
         let bed = &self.bed;
         let Some(node) = bed.any_serving() else {
             return;
@@ -193,30 +207,32 @@ impl Pair {
         if fault != Fault::CutOff {
             let turn = node.setup.with(|setup| setup.turn);
             return bed.later(duration, move |bed| {
+                // Skip the start if the node was started or is being kept down meanwhile.
                 if node.setup.with(|setup| setup.turn) == turn {
                     bed.tell(format!("start {}", node.id));
                     node.restart(&bed.rt);
                 }
             });
         }
-        let own = node.host.index();
-        let mirror = self.mirror_rt.host().index();
-        for (from, to) in [(own, mirror), (mirror, own)] {
+        let node_host = node.host.index();
+        let mirror_host = self.mirror_rt.host().index();
+        for (from, to) in [(node_host, mirror_host), (mirror_host, node_host)] {
             if bed.chance(600) {
-                bed.tell(format!("cut {from} from {to}; the mirror is {mirror}"));
+                bed.tell(format!("cut {from} from {to}; the mirror is {mirror_host}"));
                 bed.links(|links| links.cut(from, to));
             }
         }
         bed.later(duration, nemesis::heal_links);
     }
 
-    /// Whether a fault lasts, or has ended less than this time ago.
-    pub(super) fn has_faults_within(&self, time: Duration) -> bool {
+    /// Returns whether a fault is in progress, or ended less than `window` ago.
+    pub(super) fn has_faults_within(&self, window: Duration) -> bool {
         self.faults_end
-            .is_some_and(|end| end + time > self.bed.rt.now())
+            .is_some_and(|end| end + window > self.bed.rt.now())
     }
 
-    /// Waits until all nodes of the primary have the same topics, so that any of them may answer.
+    /// Waits until all nodes of the primary have the same topics, so that a check may query any of
+    /// them.
     pub(super) async fn await_metadata(&self) {
         let topics = |node: &Node| {
             Some(
@@ -236,8 +252,8 @@ impl Pair {
         );
     }
 
-    /// Waits until the faults have ended, and all nodes that run serve.
-    pub(super) async fn outlast_faults(&self) {
+    /// Waits until the faults have ended, and each running node is serving.
+    pub(super) async fn outlast_faults/*>await_end_of_faults*/(&self) {
         let is_over = || {
             !self.has_faults_within(Duration::ZERO)
                 && self
@@ -251,6 +267,7 @@ impl Pair {
         );
     }
 
+    /// Kills or powers off all nodes of the source, and keeps them down.
     pub(super) fn lose_source(&mut self) {
         self.is_source_lost = true;
         let fault = self.bed.one_of([Fault::Kill, Fault::PowerLoss]);
@@ -260,6 +277,7 @@ impl Pair {
         }
     }
 
+    /// Restarts the nodes of the source after [`Self::lose_source`].
     pub(super) fn restore_source(&mut self) {
         self.bed.tell("the source returns");
         self.is_source_lost = false;

@@ -15,91 +15,98 @@ use super::pair::{PATIENCE, Pair, RETRY_PAUSE_MS, Side};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(40);
-/// The number of keys that are written again and again, and deleted.
-const SHARED_KEYS: u64 = 6;
+/// The number of keys that are repeatedly overwritten and deleted.
+const SHARED_KEYS/*>SHARED_KEY_COUNT*/: u64 = 6;
 
 /// An open transaction at the primary, with one record.
-pub(super) struct Transaction {
+pub(super) struct Transaction/*>OpenTransaction*/ {
     producer: Producer,
-    at: TopicPartition,
+    at/*>partition*/: TopicPartition,
     record: OwnedRecord,
 }
 
-/// Writes a batch with shared keys to the primary, until it is acknowledged.
-pub(super) async fn write(pair: &Pair, ledger: &mut Ledger, at: &TopicPartition) {
+/// Writes a batch of values and tombstones for shared keys to the primary, and retries until it is
+/// acknowledged.
+pub(super) async fn write/*>write_shared_keys*/(pair: &Pair, ledger: &mut Ledger, partition: &TopicPartition) {
     let bed = &pair.bed;
     let mut records = Vec::from_iter((0..=bed.below(3)).map(|_| unique_record(pair)));
     for record in &mut records {
         record.key = Some(bed.below(SHARED_KEYS).to_string().into());
         record.value.take_if(|_| bed.chance(350));
     }
-    write_all(pair, ledger, at, records).await;
+    write_all(pair, ledger, partition, records).await;
 }
 
-/// Writes a record that replaces no other one. Such writes let segments close.
-pub(super) async fn write_unique(pair: &Pair, ledger: &mut Ledger, at: &TopicPartition) {
-    write_all(pair, ledger, at, vec![unique_record(pair)]).await;
+/// Writes a record with a new key to the primary. Such writes let segments roll.
+pub(super) async fn write_unique(pair: &Pair, ledger: &mut Ledger, partition: &TopicPartition) {
+    write_all(pair, ledger, partition, vec![unique_record(pair)]).await;
 }
 
-/// Writes a tombstone for the key whose present value is the oldest.
-pub(super) async fn delete_key(pair: &Pair, ledger: &mut Ledger, at: &TopicPartition) {
-    let records = ledger.partition(at).records.values();
-    let table = BTreeMap::from_iter(records.map(|record| (&record.key, record)));
-    let present = table.into_values().filter(|record| record.value.is_some());
+/// Writes a tombstone for the key whose current value is the oldest.
+pub(super) async fn delete_key/*>delete_oldest_key*/(pair: &Pair, ledger: &mut Ledger, partition: &TopicPartition) {
+    let records = ledger.partition(partition).records.values();
+    let latest_by_key = BTreeMap::from_iter(records.map(|record| (&record.key, record)));
+    let present = latest_by_key.into_values().filter(|record| record.value.is_some());
     if let Some(oldest) = present.min_by_key(|record| record.offset) {
         let tombstone = OwnedRecord {
             key: oldest.key.clone(),
             value: None,
             ..unique_record(pair)
         };
-        write_all(pair, ledger, at, vec![tombstone]).await;
+        write_all(pair, ledger, partition, vec![tombstone]).await;
     }
 }
 
-/// Tries one write. An acknowledged record is owed, whichever cluster has taken it.
-pub(super) async fn try_write(pair: &Pair, side: Side, ledger: &mut Ledger, at: &TopicPartition) {
+/// Tries once to write a record to a cluster. If it is acknowledged, the ledger expects it at the
+/// primary, whichever cluster accepted it.
+pub(super) async fn try_write(pair: &Pair, side: Side, ledger: &mut Ledger, partition: &TopicPartition) {
     let mut records = [unique_record(pair)];
-    if produce(pair, side, at, &mut records, None).await.is_some() {
+    if produce(pair, side, partition, &mut records, None).await.is_some() {
         let [record] = records;
-        ledger.acknowledge(at, record);
+        ledger.acknowledge(partition, record);
     }
 }
 
 impl Transaction {
+    /// Begins a transaction under a new transactional id, and writes one record. Returns `None` if
+    /// a request fails.
     pub(super) async fn begin(
         pair: &Pair,
         ledger: &mut Ledger,
-        at: TopicPartition,
+        partition: TopicPartition,
     ) -> Option<Self> {
         let rt = &pair.bed.rt;
-        let within = Transactional {
+        let config = Transactional {
             id: rt.now().0.to_string(),
             has_epochs: true,
         };
         let initializing = async {
-            let coordinator = coordinator(pair, &within).await?;
+            let coordinator = coordinator(pair, &config).await?;
             coordinator
-                .init_transactions(&within, TRANSACTION_TIMEOUT)
+                .init_transactions(&config, TRANSACTION_TIMEOUT)
                 .await?
                 .told
                 .ok()
         };
         let producer = timeout(rt, REQUEST_TIMEOUT, initializing).await.ok()??;
-        pair.bed.tell(format!("begin a transaction in {at}"));
+        pair.bed.tell(format!("begin a transaction in {partition}"));
         let mut records = [unique_record(pair)];
         ledger.uncommitted_keys.extend(records[0].key.clone());
-        produce(pair, pair.primary, &at, &mut records, Some(&producer)).await?;
+        produce(pair, pair.primary, &partition, &mut records, Some(&producer)).await?;
         let [record] = records;
         Some(Self {
             producer,
-            at,
+            at: partition,
             record,
         })
     }
 
-    /// Commits or aborts.
+    /// Commits or aborts the transaction at random. After an acknowledged commit, the ledger
+    /// expects its record.
     pub(super) async fn end(self, pair: &Pair, ledger: &mut Ledger) {
         let commits = pair.bed.chance(600);
+        // The commit may take effect even without a response, so the record may become visible from
+        // here on.
         if commits {
             ledger
                 .uncommitted_keys
@@ -126,28 +133,35 @@ impl Transaction {
     }
 }
 
-async fn write_all(
+/// Sends records to the primary as one batch until it is acknowledged, and enters them in the
+/// ledger.
+///
+/// # Panics
+/// If that takes longer than [`PATIENCE`].
+async fn write_all/*>write_until_acknowledged*/(
     pair: &Pair,
     ledger: &mut Ledger,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     mut records: Vec<OwnedRecord>,
 ) {
     let deadline = pair.bed.rt.now() + PATIENCE;
-    while produce(pair, pair.primary, at, &mut records, None)
+    while produce(pair, pair.primary, partition, &mut records, None)
         .await
         .is_none()
     {
         assert!(
             pair.bed.rt.now() < deadline,
-            "unavailable: {at} takes no records"
+            "unavailable: {partition} takes no records"
         );
         pair.bed.sleep_ms(RETRY_PAUSE_MS).await;
     }
     for record in records {
-        ledger.acknowledge(at, record);
+        ledger.acknowledge(partition, record);
     }
 }
 
+/// Returns a record with a random key and the current time. Its offset is set when it is
+/// acknowledged.
 fn unique_record(pair: &Pair) -> OwnedRecord {
     let id = format!("{:016x}", pair.bed.rt.random());
     OwnedRecord {
@@ -159,22 +173,23 @@ fn unique_record(pair: &Pair) -> OwnedRecord {
     }
 }
 
-/// Sends one batch, and gives the records their offsets. None if the outcome is unknown.
+/// Sends one batch to a random node of a cluster, and sets the records' offsets. Follows one leader
+/// hint. Returns `None` if the outcome is unknown.
 async fn produce(
     pair: &Pair,
     side: Side,
-    at: &TopicPartition,
+    target: &TopicPartition,
     records: &mut [OwnedRecord],
     producer: Option<&Producer>,
 ) -> Option<()> {
     let rt = &pair.bed.rt;
     let node = pair.bed.pick(pair.nodes(side))?;
     let partition = Partition {
-        name: known_topic(&at.topic),
+        name: known_topic(&target.topic),
         topic: node
             .broker(0)?
-            .image(|image| Some(image.topic_named(&at.topic)?.id))?,
-        index: at.partition.0,
+            .image(|image| Some(image.topic_named(&target.topic)?.id))?,
+        index: target.partition.0,
     };
     let request = Produce {
         acks: Acks::All,
@@ -198,18 +213,19 @@ async fn produce(
             Err(refusal) => send(refusal.leader?.1?).await?.ok(),
         }
     };
-    let base = timeout(rt, REQUEST_TIMEOUT, sending).await.ok()??;
+    let base_offset = timeout(rt, REQUEST_TIMEOUT, sending).await.ok()??;
     tracing::info!(
-        "==== {side:?}: {at} takes {} records at {base}",
+        "==== {side:?}: {target} takes {} records at {base_offset}",
         records.len()
     );
     for (index, record) in (0..).zip(records) {
-        record.offset = base.plus(index);
+        record.offset = base_offset.plus(index);
     }
     Some(())
 }
 
-fn batch(records: &[OwnedRecord], producer: Option<&Producer>) -> Bytes {
+/// Encodes records as one batch, which is transactional if there is a `producer`.
+fn batch/*>build_batch*/(records: &[OwnedRecord], producer: Option<&Producer>) -> Bytes {
     let mut batch = BatchBuilder::new(Codec::None);
     if let Some(producer) = producer {
         batch.transactional().producer(ProducerState {
@@ -231,14 +247,15 @@ fn batch(records: &[OwnedRecord], producer: Option<&Producer>) -> Bytes {
     batch.finish().freeze()
 }
 
-/// The first request creates the coordinator's topic, so this repeats it.
-async fn coordinator(pair: &Pair, within: &Transactional) -> Option<Connection> {
+/// Connects to a transaction's coordinator at the primary. The first lookup creates the
+/// coordinator's topic, so this repeats the lookup until it succeeds.
+async fn coordinator/*>connect_to_coordinator*/(pair: &Pair, config: &Transactional) -> Option<Connection> {
     let node = pair.bed.pick(pair.nodes(pair.primary))?;
     let connection = Connection::open(&pair.bed.rt, node.address()).await.ok()?;
     loop {
-        let found = connection.find_transaction_coordinator(&within.id).await?;
+        let response = connection.find_transaction_coordinator(&config.id).await?;
         pair.bed.sleep_ms(50).await;
-        if let Ok(address) = found.told {
+        if let Ok(address) = response.told {
             return Connection::open(&pair.bed.rt, address).await.ok();
         }
     }

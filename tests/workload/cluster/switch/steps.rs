@@ -1,18 +1,24 @@
-//! What applications, their owners and the nemesis do between two switches.
+//! The steps that applications, administrators and the nemesis take between two switches.
+
+use std::ops::RangeInclusive;
 
 use corelog_base::{Offset, PartitionIndex};
 use corelog_client::{ConfigChange, NewTopic, TopicPartition};
 use corelog_simkafka::AdminRequest;
 
-use super::ledger::{ExpectedTopic, GROUPS, Ledger, TOPICS, known_topic};
+use super::ledger::{ExpectedPartition, ExpectedTopic, GROUPS, Ledger, TOPICS, known_topic};
 use super::pair::{Pair, Side};
 use super::producer::{self, Transaction};
 
-const KEPT: &str = "cleanup.policy=delete retention.ms=-1";
-const EXPIRING: &str = "cleanup.policy=delete retention.ms=4000 segment.ms=1000";
-const TABLE: &str =
+/// The settings of a topic that keeps all records.
+const KEPT/*>UNLIMITED_SETTINGS*/: &str = "cleanup.policy=delete retention.ms=-1";
+/// The settings of a topic whose records expire within seconds.
+const EXPIRING/*>EXPIRING_SETTINGS*/: &str = "cleanup.policy=delete retention.ms=4000 segment.ms=1000";
+/// The settings of a compacted topic whose tombstones expire within seconds.
+const TABLE/*>COMPACTED_SETTINGS*/: &str =
     "cleanup.policy=compact delete.retention.ms=8000 segment.ms=1000 min.cleanable.dirty.ratio=0";
-const CHANGES: [(&str, &str); 10] = [
+/// The topic settings and values from which [`Step::Alter`] chooses.
+const CHANGES/*>SETTING_CHANGES*/: [(&str, &str); 10] = [
     ("retention.ms", "-1"),
     ("retention.ms", "4000"),
     ("retention.ms", "3600000"),
@@ -24,41 +30,47 @@ const CHANGES: [(&str, &str); 10] = [
     ("min.compaction.lag.ms", "2000"),
     ("segment.ms", "1500"),
 ];
+/// The number of topics at which [`Step::CreateTopic`] creates no more.
 const TOPIC_COUNT_MAX: usize = 3;
 
+/// A kind of action or fault that may happen between two switches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub(super) enum Step/*>SwitchStep*/ {
+    /// Writes a batch to each partition.
     Write,
     /// Begins a transaction, or ends the open one.
     Transact,
-    /// Any offset, so also a seek back.
+    /// Commits a random offset for a group, which may move it backwards.
     Commit,
     /// Deletes a group, or one of its offsets.
     DeleteOffsets,
-    /// A group commits at the standby, or is deleted there.
+    /// Commits or deletes a group's offsets at the standby.
     UseStandby,
+    /// Changes one setting of a topic.
     Alter,
     DeleteRecords,
     AddPartition,
     CreateTopic,
     DeleteTopic,
     RestartMirror,
-    /// The mirror is down for longer than records and tombstones are kept.
+    /// Stops the mirror, usually for longer than records and tombstones are kept.
     Outage,
+    /// Kills, powers off or cuts off a node for a few seconds.
     HarmNode,
 }
 
-/// The pair with its clients, and what they expect.
-pub(super) struct Scene {
+/// The state of one run: both clusters, the steps that may be taken, and what clients expect.
+pub(super) struct Scene/*>SwitchScenario*/ {
     pub pair: Pair,
     pub ledger: Ledger,
-    /// The kinds of steps of this seed. With few kinds, each gets further.
-    steps: Vec<Step>,
+    /// The kinds of steps that this seed takes. With few kinds, each is tested more deeply.
+    steps/*>enabled_steps*/: Vec<Step>,
     transaction: Option<Transaction>,
 }
 
 impl Scene {
-    pub(super) fn draw(pair: Pair) -> Self {
+    /// Creates a scenario with a random subset of the steps. Writes and commits are always enabled.
+    pub(super) fn draw/*>random*/(pair: Pair) -> Self {
         let mut steps = vec![
             Step::Transact,
             Step::Commit,
@@ -84,11 +96,13 @@ impl Scene {
         }
     }
 
-    pub(super) fn has(&self, step: Step) -> bool {
+    /// Returns whether this seed takes steps of this kind.
+    pub(super) fn has/*>is_enabled*/(&self, step: Step) -> bool {
         self.steps.contains(&step)
     }
 
-    /// Creates the first topics. The very first is never deleted, so there is something to switch.
+    /// Creates two topics with records and committed offsets. The first topic is never deleted, so
+    /// there is always something to switch.
     pub(super) async fn populate(&mut self) {
         let bed = self.pair.bed.clone();
         self.create(TOPICS[0], bed.one_of([KEPT, EXPIRING, EXPIRING]))
@@ -99,7 +113,8 @@ impl Scene {
         }
     }
 
-    /// Takes steps with pauses before them, so the last step comes just before what follows.
+    /// Takes `count` random steps. Each pause comes before its step, so the caller's next action
+    /// follows the last step at once.
     pub(super) async fn take_steps(&mut self, count: u64) {
         let bed = self.pair.bed.clone();
         for _ in 0..count {
@@ -109,25 +124,26 @@ impl Scene {
         }
     }
 
-    /// Deletes keys, and goes on writing until retention and compaction may have removed that.
+    /// Deletes a key in each partition, and keeps writing until retention and compaction may have
+    /// removed the tombstones.
     pub(super) async fn outlast_retention(&mut self) {
-        for at in self.partitions() {
-            producer::delete_key(&self.pair, &mut self.ledger, &at).await;
+        for partition in self.partitions() {
+            producer::delete_key(&self.pair, &mut self.ledger, &partition).await;
         }
         for _ in 0..self.pair.bed.one_of([2, 7, 7]) {
             self.pair.bed.sleep_ms(2500).await;
-            for at in self.partitions() {
-                producer::write_unique(&self.pair, &mut self.ledger, &at).await;
+            for partition in self.partitions() {
+                producer::write_unique(&self.pair, &mut self.ledger, &partition).await;
             }
         }
     }
 
-    /// Lets the first topic keep its records for ever.
+    /// Makes the retention of the first topic unlimited.
     pub(super) async fn lift_retention(&mut self) {
-        self.alter(TOPICS[0], ("retention.ms", "-1")).await;
+        self.alter(TOPICS[0], "retention.ms", "-1").await;
     }
 
-    /// Gives a topic its second partition, unless it has two.
+    /// Adds a second partition to a topic at the primary, unless it has two.
     pub(super) async fn add_partition(&mut self, topic: &'static str) {
         self.ledger
             .topic(topic)
@@ -138,63 +154,69 @@ impl Scene {
             .await;
     }
 
-    /// The producer of the open transaction crashes.
+    /// Leaves the open transaction unfinished, as if its producer had crashed.
     pub(super) fn abandon_transaction(&mut self) {
         self.transaction = None;
     }
 
-    pub(super) fn any_partition(&self) -> TopicPartition {
+    pub(super) fn any_partition/*>random_partition*/(&self) -> TopicPartition {
         self.pair
             .bed
             .pick(&self.partitions())
-            .expect("the first topic stays")
+            .expect("the first topic is never deleted")
     }
 
-    pub(super) fn harm_node(&mut self) {
+    /// Injects a short fault into a random node, and notes that the mirror may fall behind.
+    pub(super) fn harm_node/*>inject_node_fault*/(&mut self) {
         self.ledger.note_outage();
         self.pair.harm_node();
     }
 
+    /// Returns all partitions of the topics in the ledger.
     fn partitions(&self) -> Vec<TopicPartition> {
-        let mut all = Vec::new();
+        let mut partitions = Vec::new();
         for (name, topic) in &self.ledger.topics {
             let indexes = (0..topic.partitions.len() as i32).map(PartitionIndex);
-            all.extend(indexes.map(|index| TopicPartition::new(*name, index)));
+            partitions.extend(indexes.map(|index| TopicPartition::new(*name, index)));
         }
-        all
+        partitions
     }
 
-    async fn take(&mut self, step: Step) {
+    /// Takes one step, on a random partition or topic if it needs one. Skips a step that doesn't
+    /// apply.
+    async fn take/*>take_step*/(&mut self, step: Step) {
         let bed = self.pair.bed.clone();
         let primary = self.pair.primary;
-        let at = self.any_partition();
-        let topic = known_topic(&at.topic);
+        let partition = self.any_partition();
+        let topic = known_topic(&partition.topic);
         match step {
             Step::Write => {
-                for at in self.partitions() {
-                    producer::write(&self.pair, &mut self.ledger, &at).await;
+                for partition in self.partitions() {
+                    producer::write(&self.pair, &mut self.ledger, &partition).await;
                 }
             }
             Step::Transact => match self.transaction.take() {
                 Some(open) => open.end(&self.pair, &mut self.ledger).await,
                 None => {
-                    self.transaction = Transaction::begin(&self.pair, &mut self.ledger, at).await
+                    self.transaction = Transaction::begin(&self.pair, &mut self.ledger, partition).await
                 }
             },
             Step::Commit => {
-                let partition = self.ledger.partition(&at);
-                let range = [partition.start, partition.end];
-                self.commit(primary, at, range).await;
+                let ExpectedPartition { start, end, .. } = *self.ledger.partition(&partition);
+                self.commit(primary, partition, start..=end).await;
             }
-            Step::DeleteOffsets => self.delete_offsets(primary, at).await,
-            Step::UseStandby => self.use_standby(at).await,
-            Step::Alter => self.alter(topic, bed.one_of(CHANGES)).await,
+            Step::DeleteOffsets => self.delete_offsets(primary, partition).await,
+            Step::UseStandby => self.use_standby(partition).await,
+            Step::Alter => {
+                let (key, value) = bed.one_of(CHANGES);
+                self.alter(topic, key, value).await;
+            }
             Step::DeleteRecords if self.ledger.topic(topic).has_policy("delete") => {
-                let partition = self.ledger.partition(&at);
-                let before = Offset(bed.below(partition.end.0 as u64 + 1) as i64);
-                partition.start = partition.start.max(before);
+                let expected = self.ledger.partition(&partition);
+                let before = Offset(bed.below(expected.end.0 as u64 + 1) as i64);
+                expected.start = expected.start.max(before);
                 self.pair
-                    .send(primary, AdminRequest::DeleteRecords(at, before))
+                    .send(primary, AdminRequest::DeleteRecords(partition, before))
                     .await;
             }
             Step::AddPartition => self.add_partition(topic).await,
@@ -216,14 +238,16 @@ impl Scene {
                 self.pair.kill_mirror();
                 self.pair.start_mirror();
             }
+            // The outage takes steps itself, and a recursive future must be boxed.
             Step::Outage => Box::pin(self.outage()).await,
             Step::HarmNode => self.harm_node(),
             Step::DeleteRecords | Step::CreateTopic | Step::DeleteTopic => {}
         }
     }
 
-    /// A seed has at most one, because it takes the simulator long.
-    async fn outage(&mut self) {
+    /// Stops the mirror while other steps, retention and compaction go on, and then starts it
+    /// again. A seed has at most one outage, because it is slow to simulate.
+    async fn outage/*>run_mirror_outage*/(&mut self) {
         self.steps.retain(|step| *step != Step::Outage);
         self.pair.kill_mirror();
         for _ in 0..3 {
@@ -237,13 +261,14 @@ impl Scene {
         self.pair.start_mirror();
     }
 
-    /// Commits an offset within the inclusive range.
-    async fn commit(&mut self, side: Side, at: TopicPartition, [start, end]: [Offset; 2]) {
+    /// Commits an offset within `range` for a random group, and enters it in the ledger.
+    async fn commit/*>commit_random_offset*/(&mut self, side: Side, partition: TopicPartition, range: RangeInclusive<Offset>) {
+        let (start, end) = range.into_inner();
         let bed = &self.pair.bed;
         let group = bed.one_of(GROUPS);
-        let any = start.plus(bed.below(end.0.abs_diff(start.0) + 1) as i64);
+        let random_offset = start.plus(bed.below(end.0.abs_diff(start.0) + 1) as i64);
         let commit = (
-            bed.one_of([any, any, end]),
+            bed.one_of([random_offset, random_offset, end]),
             bed.one_of(["", "", "note"]).to_owned(),
         );
         let offsets = if side == self.pair.primary {
@@ -252,13 +277,14 @@ impl Scene {
             self.ledger.obstacles.insert(group);
             &mut self.ledger.standby_offsets
         };
-        offsets.insert((group, at.clone()), commit.clone());
+        offsets.insert((group, partition.clone()), commit.clone());
         self.pair
-            .send(side, AdminRequest::Commit(group, at, commit))
+            .send(side, AdminRequest::Commit(group, partition, commit))
             .await;
     }
 
-    async fn delete_offsets(&mut self, side: Side, at: TopicPartition) {
+    /// Deletes a random group in one cluster, or only its offset for `partition`.
+    async fn delete_offsets(&mut self, side: Side, partition: TopicPartition) {
         let group = self.pair.bed.one_of(GROUPS);
         let offsets = if side == self.pair.primary {
             &mut self.ledger.offsets
@@ -266,33 +292,35 @@ impl Scene {
             &mut self.ledger.standby_offsets
         };
         let request = if self.pair.bed.chance(600) {
-            offsets.retain(|(of, _), _| *of != group);
+            offsets.retain(|(owner, _), _| *owner != group);
             AdminRequest::DeleteGroup(group)
         } else {
-            offsets.remove(&(group, at.clone()));
-            AdminRequest::DeleteOffset(group, at)
+            offsets.remove(&(group, partition.clone()));
+            AdminRequest::DeleteOffset(group, partition)
         };
         self.pair.send(side, request).await;
     }
 
-    async fn use_standby(&mut self, at: TopicPartition) {
+    /// Commits or deletes a group's offsets at the standby, if the standby has this partition.
+    async fn use_standby/*>change_standby_offsets*/(&mut self, partition: TopicPartition) {
         let Some(standby) = self.pair.standby() else {
             return;
         };
         let view = self.pair.view(standby).await;
-        let topic = view.topics.get(&at.topic);
-        let Some(seen) = topic.and_then(|topic| topic.partitions.get(at.partition.0 as usize))
+        let topic = view.topics.get(&partition.topic);
+        let Some(log) = topic.and_then(|topic| topic.partitions.get(partition.partition.0 as usize))
         else {
             return;
         };
         if self.pair.bed.chance(600) {
-            self.commit(standby, at, [seen.start, seen.end]).await;
+            self.commit(standby, partition, log.start..=log.end).await;
         } else {
-            self.delete_offsets(standby, at).await;
+            self.delete_offsets(standby, partition).await;
         }
     }
 
-    async fn alter(&mut self, topic: &'static str, (key, value): (&str, &str)) {
+    /// Changes a topic's setting at the primary and in the ledger.
+    async fn alter/*>alter_setting*/(&mut self, topic: &'static str, key: &str, value: &str) {
         let change = ConfigChange::Set(key.into(), value.into());
         self.pair
             .send(self.pair.primary, AdminRequest::Alter(topic, change))
@@ -304,8 +332,9 @@ impl Scene {
             .insert(key.into(), value.into());
     }
 
-    /// The name may be that of a deleted topic, or of an ordinary topic at the standby.
-    async fn create_any(&mut self) {
+    /// Creates a topic with a random name and settings, unless the name is in use. The name may be
+    /// that of a deleted topic, or of an ordinary topic at the standby.
+    async fn create_any/*>create_random_topic*/(&mut self) {
         let bed = self.pair.bed.clone();
         let name = bed.one_of(TOPICS);
         if self.ledger.topics.contains_key(name) || self.ledger.strays.contains(name) {
@@ -327,7 +356,8 @@ impl Scene {
         self.create(name, settings).await;
     }
 
-    async fn create(&mut self, name: &'static str, settings: &str) {
+    /// Creates a topic at the primary and in the ledger, and writes its first record.
+    async fn create/*>create_topic*/(&mut self, name: &'static str, settings: &str) {
         let topic = new_topic(name, settings);
         let expected = ExpectedTopic {
             settings: topic.configs.iter().cloned().collect(),
@@ -347,6 +377,8 @@ impl Scene {
     }
 }
 
+/// Returns the request for a topic with one partition. `settings` has `key=value` pairs, separated
+/// by spaces.
 fn new_topic(name: &str, settings: &str) -> NewTopic {
     let settings = settings
         .split(' ')

@@ -1,7 +1,8 @@
 //! Compares the ledger with the disks.
 //!
-//! A record is *held* by a disk if its mark is in a file of its topic or in a live entry of a journal. corelog must
-//! never remove the last such copy. When the nemesis or an operator does, the claim gets weaker.
+//! A disk *holds* a record if the record's mark is in a file of its topic or in a live entry of a
+//! journal. corelog must never remove the last such copy. When the nemesis or the operator does,
+//! the ledger weakens the record's claim.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,65 +16,71 @@ use super::scene::Scene;
 use super::topics::Topic;
 use crate::cluster::node::Node;
 
-/// The records on one disk, by where they are.
+/// The records on one disk, grouped by the kind of file that holds them.
 #[derive(Default)]
-struct Holdings {
+struct Holdings/*>DiskRecords*/ {
+    /// The records in live entries of the journals.
     journals: Marks,
+    /// The records in the segments of the current logs.
     segments: Marks,
-    /// The ends of segments. A map also has earlier ends, of which the segment has all by now.
+    /// The records in maps, which store the tails of segments. A map also has earlier tails, which
+    /// are in the segment by now.
     maps: Marks,
-    /// In logs that were set aside.
-    aside: Marks,
-    /// In a log that is being copied, and counts for nothing yet.
-    arriving: Marks,
+    /// The records in logs that were set aside.
+    aside/*>set_aside*/: Marks,
+    /// The records in other files, such as a log that is still being copied. They support no claim.
+    arriving/*>incoming*/: Marks,
 }
 
 impl Holdings {
-    fn of(scene: &Scene, machine: &Node) -> Self {
-        let mut holdings = Self {
-            journals: in_journals(machine, scene.seed),
+    /// Scans the journals and topic files on a node's disk for records.
+    fn of/*>scan*/(scenario: &Scene, node: &Node) -> Self {
+        let mut records = Self {
+            journals: in_journals(node, scenario.seed),
             ..Self::default()
         };
         let topics = Topic::ALL.into_iter();
-        for file in topics.flat_map(|topic| files_of(&machine.host, scene.key(topic).topic)) {
-            let ending = |path: &Path| Some(path.extension()?.to_str()?.to_owned());
-            let endings = (file.path.parent().and_then(ending), ending(&file.path));
-            let place = match (endings.0.as_deref(), endings.1.as_deref()) {
-                (None, Some("log")) => &mut holdings.segments,
-                (None, Some("map")) => &mut holdings.maps,
-                (Some(folder), Some("log")) if folder != "next" => &mut holdings.aside,
-                _ => &mut holdings.arriving,
+        for file in topics.flat_map(|topic| files_of(&node.host, scenario.key(topic).topic)) {
+            let extension = |path: &Path| Some(path.extension()?.to_str()?.to_owned());
+            let dir_extension = file.path.parent().and_then(extension);
+            let file_extension = extension(&file.path);
+            let marks = match (dir_extension.as_deref(), file_extension.as_deref()) {
+                (None, Some("log")) => &mut records.segments,
+                (None, Some("map")) => &mut records.maps,
+                (Some(suffix), Some("log")) if suffix != "next" => &mut records.aside,
+                _ => &mut records.arriving,
             };
-            place.extend(in_file(&file));
+            marks.extend(in_file(&file));
         }
-        holdings
+        records
     }
 
-    fn has(&self, id: RecordId) -> bool {
-        let all = [
+    /// Returns whether any file on the disk holds the record.
+    fn has/*>contains*/(&self, id: RecordId) -> bool {
+        let locations = [
             &self.journals,
             &self.segments,
             &self.maps,
             &self.aside,
             &self.arriving,
         ];
-        all.iter().any(|marks| marks.contains(&id))
+        locations.iter().any(|marks| marks.contains(&id))
     }
 
-    /// What may be asked for a record because of this disk.
-    fn supports(&self, id: RecordId, node: NodeId, partition: &Partition) -> Claim {
+    /// Returns the strongest claim for a record that this disk of `node` supports by itself.
+    fn supports/*>supported_claim*/(&self, id: RecordId, node: NodeId, partition: &Partition) -> Claim {
         if partition
             .quorum
             .rotten
             .get(&id)
-            .is_some_and(|rotten| rotten.contains(&node))
+            .is_some_and(|nodes| nodes.contains(&node))
         {
             return Claim::Nothing;
         }
         let is_in_journal = self.journals.contains(&id) && !partition.unlinked.contains_key(&node);
         let is_in_log = is_in_journal || self.segments.contains(&id);
-        let is_sound = !partition.quorum.corrupt.contains(&node);
-        let is_served = is_sound && (is_in_log || self.maps.contains(&id));
+        let is_intact = !partition.quorum.corrupt.contains(&node);
+        let is_served = is_intact && (is_in_log || self.maps.contains(&id));
         let assignment = &partition.assignment;
         match (assignment.target.contains(&node), is_served) {
             (true, true) => Claim::Served,
@@ -84,34 +91,39 @@ impl Holdings {
     }
 }
 
-type Disks = BTreeMap<NodeId, Holdings>;
+/// The records on each node's disk.
+type Disks/*>RecordsByNode*/ = BTreeMap<NodeId, Holdings>;
 
+/// Scans the disks of all nodes, and returns their records.
+///
 /// # Panics
 /// If a record that is owed is on no disk.
-fn check_disks(scene: &Scene) -> Disks {
-    scene.look();
-    let machines = scene.nodes.iter();
-    let disks: Disks = machines.map(|m| (m.id, Holdings::of(scene, m))).collect();
+fn check_disks/*>scan_and_check_disks*/(scenario: &Scene) -> Disks {
+    scenario.look();
+    let nodes = scenario.nodes.iter();
+    let disks: Disks = nodes.map(|node| (node.id, Holdings::of(scenario, node))).collect();
     for topic in Topic::ALL {
-        let mut gone = scene.ledger.with(|ledger| ledger.owed(topic, Claim::Kept));
-        gone.retain(|id| !disks.values().any(|disk| disk.has(*id)));
-        let what = || scene.ledger.with(|ledger| ledger.describe(&gone));
-        assert!(gone.is_empty(), "destroyed: {} are on no disk", what());
+        let mut missing = scenario.ledger.with(|ledger| ledger.owed(topic, Claim::Kept));
+        missing.retain(|id| !disks.values().any(|disk| disk.has(*id)));
+        let describe = || scenario.ledger.with(|ledger| ledger.describe(&missing));
+        assert!(missing.is_empty(), "destroyed: {} are on no disk", describe());
     }
     disks
 }
 
+/// Checks that each owed record is still on some disk.
+///
 /// # Panics
 /// If a record that is owed is on no disk.
-pub(super) fn check(scene: &Scene) {
-    check_disks(scene);
+pub(super) fn check/*>check_nothing_destroyed*/(scenario: &Scene) {
+    check_disks(scenario);
 }
 
-/// Lowers each claim to what these disks support.
-fn weaken(scene: &Scene, topics: &[Topic], disks: &Disks) {
-    scene.doubt_health();
-    scene.ledger.with(|ledger| {
-        // They may be committed on the very disks that are gone.
+/// Lowers the claim of each record of `topics` to the strongest that one of `disks` supports.
+fn weaken/*>weaken_claims*/(scenario: &Scene, topics: &[Topic], disks: &Disks) {
+    scenario.doubt_health();
+    scenario.ledger.with(|ledger| {
+        // Unacknowledged records may have been committed on exactly the disks that are gone.
         ledger.release(|record| topics.contains(&record.topic) && record.offset.is_none());
         for topic in topics {
             let partition = ledger.of(*topic).clone();
@@ -126,138 +138,145 @@ fn weaken(scene: &Scene, topics: &[Topic], disks: &Disks) {
     });
 }
 
-/// The nemesis changes one disk by `harm`. What only this disk had is not owed any more.
+/// Runs `inflict`, which destroys data on a node's disk, and weakens the claims that depended on
+/// that data.
 ///
 /// # Panics
-/// If corelog has destroyed something before.
-pub(super) fn destroy(scene: &Scene, machine: &Node, harm: impl FnOnce()) {
-    let mut disks = check_disks(scene);
-    harm();
-    disks.insert(machine.id, Holdings::of(scene, machine));
-    weaken(scene, &Topic::ALL, &disks);
+/// If corelog had already destroyed an owed record.
+pub(super) fn destroy/*>apply_damage*/(scenario: &Scene, node: &Node, inflict: impl FnOnce()) {
+    let mut disks = check_disks(scenario);
+    inflict();
+    disks.insert(node.id, Holdings::of(scenario, node));
+    weaken(scenario, &Topic::ALL, &disks);
 }
 
-/// The operator stores the disk of a removed node elsewhere. That meets the claims of records that only have to be kept.
-/// Among those is the residual: "a file that is lost on the target of a move may be noticed only after the move has ended".
-pub(super) fn archive(scene: &Scene, machine: &Node) {
-    scene.tell(format!("keep the disk of {}", machine.id));
-    let holdings = Holdings::of(scene, machine);
-    scene.ledger.with(|ledger| {
+/// Replaces the disk of a removed node, as an operator does who stores the old disk elsewhere. This
+/// satisfies the claims of its records that only have to be kept.
+///
+/// It also covers a known limitation: "a file that is lost on the target of a move may be noticed
+/// only after the move has ended".
+pub(super) fn archive/*>archive_disk*/(scenario: &Scene, node: &Node) {
+    scenario.tell(format!("keep the disk of {}", node.id));
+    let records = Holdings::of(scenario, node);
+    scenario.ledger.with(|ledger| {
         for id in 0..ledger.records.len() as RecordId {
             let partition = ledger.of(ledger.records[id as usize].topic);
             let is_lost_on_target = partition
                 .assignment
                 .target
                 .is_subset(&partition.quorum.corrupt);
-            if holdings.has(id) && (is_lost_on_target || ledger.claim(id) == Claim::Kept) {
+            if records.has(id) && (is_lost_on_target || ledger.claim(id) == Claim::Kept) {
                 ledger.weaken(id, Claim::Nothing);
             }
         }
     });
-    machine.kill();
-    machine.host.disk(|disk| disk.replace());
+    node.kill();
+    node.host.disk(|disk| disk.replace());
 }
 
-/// An operator names nodes as lost: what only they have of a partition is not owed any more. Those that are `away` may
-/// go on with the partition until they hear of that.
-pub(super) fn give_up(scene: &Scene, topic: Topic, lost: &Nodes, away: &Nodes) {
-    let mut disks = check_disks(scene);
+/// Notes that the operator declares nodes as `lost`, so records of the topic that only they hold
+/// are no longer owed. The `unreachable` ones may keep serving the partition until they are
+/// notified.
+pub(super) fn give_up/*>give_up_replicas*/(scenario: &Scene, topic: Topic, lost: &Nodes, unreachable: &Nodes) {
+    let mut disks = check_disks(scenario);
     disks.retain(|node, _| !lost.contains(node));
-    scene.ledger.with(|ledger| {
+    scenario.ledger.with(|ledger| {
         let partition = ledger.of(topic);
-        partition.given_up.extend(away);
+        partition.given_up.extend(unreachable);
         partition.quorum.may_wait = true;
         partition.quorum.may_refuse_writes = true;
     });
-    weaken(scene, &[topic], &disks);
+    weaken(scenario, &[topic], &disks);
 }
 
-/// corelog has unlinked, replaced or shortened a file.
+/// Checks a file that corelog has just unlinked, replaced or truncated.
 ///
 /// # Panics
 /// If that file had the last copy of a record that is owed.
-pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
+pub(super) fn removed/*>check_removal*/(scenario: &Scene, node_id: NodeId, removal: &Removal) {
     let path = &removal.file.path;
-    let keys = scene
+    let keys = scenario
         .ledger
-        .with(|ledger| Vec::from_iter(ledger.partitions.iter().map(|p| p.key)));
+        .with(|ledger| Vec::from_iter(ledger.partitions.iter().map(|partition| partition.key)));
     let Some(key) = keys
         .iter()
         .find(|key| path.starts_with(topic_folder(key.topic)))
     else {
         return;
     };
-    let mut gone = in_file(&removal.file);
-    let keep_owed = |gone: &mut Marks| {
-        scene
+    let mut missing = in_file(&removal.file);
+    let retain_owed = |missing: &mut Marks| {
+        scenario
             .ledger
-            .with(|ledger| gone.retain(|id| ledger.claim(*id) >= Claim::Kept));
+            .with(|ledger| missing.retain(|id| ledger.claim(*id) >= Claim::Kept));
     };
-    keep_owed(&mut gone);
-    // Most records are found again at once: in a file of the same segment, on the same disk.
-    let mut machines = scene.nodes.to_vec();
-    machines.sort_by_key(|machine| machine.id != node);
-    for machine in machines.iter() {
-        if gone.is_empty() {
+    retain_owed(&mut missing);
+    // Search the same disk and the same segment first, because most records are found there.
+    let mut nodes = scenario.nodes.to_vec();
+    nodes.sort_by_key(|node| node.id != node_id);
+    for node in nodes.iter() {
+        if missing.is_empty() {
             return;
         }
-        let mut files = files_of(&machine.host, key.topic);
+        let mut files = files_of(&node.host, key.topic);
         files.sort_by_key(|file| file.path.file_prefix() != path.file_prefix());
         for file in files {
-            if !gone.is_empty() {
-                gone = &gone - &in_file(&file);
+            if !missing.is_empty() {
+                missing = &missing - &in_file(&file);
             }
         }
     }
-    scene.look();
-    keep_owed(&mut gone);
-    for machine in machines {
-        if !gone.is_empty() {
-            gone = &gone - &in_journals(&machine, scene.seed);
+    scenario.look();
+    retain_owed(&mut missing);
+    // The journals come last, because each scan needs a simulation of its own.
+    for node in nodes {
+        if !missing.is_empty() {
+            missing = &missing - &in_journals(&node, scenario.seed);
         }
     }
     let site = removal.site;
     let path = path.display();
-    let what = || {
-        scene
+    let describe = || {
+        scenario
             .ledger
-            .with(|ledger| ledger.describe(&Vec::from_iter(gone.clone())))
+            .with(|ledger| ledger.describe(&Vec::from_iter(missing.clone())))
     };
     assert!(
-        gone.is_empty(),
-        "destroyed: node {node} removes the last copy of {} with {path}, at {}:{}",
-        what(),
+        missing.is_empty(),
+        "destroyed: node {node_id} removes the last copy of {} with {path}, at {}:{}",
+        describe(),
         site.file,
         site.line
     );
 }
 
-/// A node with a new disk says that it is ready, so an orchestrator replaces the next disk. `owed` is what was
-/// acknowledged before the node started.
+/// Checks that a node with a new disk has its records when it reports ready, because an
+/// orchestrator then replaces the next disk. Only records with ids below `sent_before_start` count.
 ///
 /// # Panics
-/// If the node lacks such records in a partition that needs no person.
-pub(super) fn check_ready(scene: &Scene, machine: &Node, owed: RecordId) {
-    scene.look();
-    let holdings = Holdings::of(scene, machine);
-    let may_be_forked = scene.notes.with(|notes| notes.may_be_forked);
-    scene.ledger.with(|ledger| {
-        // Until all is well again, replicas may have two histories. Those wait for a person.
+/// If the node lacks owed records of a partition that must recover without the operator.
+pub(super) fn check_ready(scenario: &Scene, node: &Node, sent_before_start: RecordId) {
+    scenario.look();
+    let records = Holdings::of(scenario, node);
+    let may_be_forked = scenario.notes.with(|notes| notes.may_be_forked);
+    scenario.ledger.with(|ledger| {
+        // Until the cluster is healthy again, replicas may have diverged. Those wait for the
+        // operator.
         if may_be_forked && ledger.metadata.may_wait {
             return;
         }
         for topic in Topic::ALL {
-            let mut lacks = ledger.owed(topic, Claim::Served);
-            lacks.retain(|id| *id < owed && !holdings.has(*id));
+            let mut missing = ledger.owed(topic, Claim::Served);
+            missing.retain(|id| *id < sent_before_start && !records.has(*id));
             let partition = ledger.of(topic);
             let assignment = &partition.assignment;
-            let node = machine.id;
-            let is_here = assignment.replicas.contains(&node) && assignment.target.contains(&node);
-            let is_early = is_here && !partition.quorum.may_wait && !lacks.is_empty();
+            let node_id = node.id;
+            let is_assigned = assignment.replicas.contains(&node_id) && assignment.target.contains(&node_id);
+            let is_early = is_assigned && !partition.quorum.may_wait && !missing.is_empty();
             assert!(
                 !is_early,
-                "early: node {node} is ready without {}",
-                ledger.describe(&lacks)
+                "early: node {node_id} is ready without {}",
+                ledger.describe(&missing)
             );
         }
     });

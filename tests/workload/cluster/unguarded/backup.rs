@@ -1,6 +1,8 @@
-//! Backups, and the two excuses that they have in `docs/reliability.md`: a restored one "is not noticed if no peer that
-//! it knows and reaches has heard a later value of its counter".
-//! And a restored single node "serves until a peer dials it, so offsets may be given twice".
+//! Takes and restores backups, and excuses the two limitations that `docs/reliability.md` states.
+//!
+//! A restore is not detected if no known and reachable peer has received a later value of the
+//! directory's counter. And a restored single node serves until a peer connects to it, so offsets
+//! may be assigned twice.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,54 +16,71 @@ use super::scene::Scene;
 use crate::cluster::node::Node;
 use crate::placement::DIR;
 
-/// A record that was sent so long before a backup may have reached the disk after it.
-const UNDER_WAY: Duration = Duration::from_secs(2);
-/// The counter of a directory that was found outdated rises by more than this.
-const JUMP_MIN: u64 = 1 << 31;
+/// How long before a backup a record may have been sent, and still have reached the disk after it.
+const UNDER_WAY/*>IN_FLIGHT_MAX*/: Duration = Duration::from_secs(2);
+/// A rise of a directory's counter by more than this shows that the node has detected a restore.
+const JUMP_MIN/*>COUNTER_JUMP_MIN*/: u64 = 1 << 31;
 
-/// A data directory as it was.
+/// The position of the directory's counter in the file `age`.
+const COUNTER_POSITION: usize = 28;
+/// The position of the first peer's entry in the file `age`.
+const PEERS_POSITION: usize = 37;
+/// The size of a peer's entry: node id (4), incarnation (8), counter (8) and process id (3).
+const PEER_BYTES: usize = 23;
+
+/// A copy of a node's data directory from an earlier time.
 pub(super) struct Backup {
     pub node: Node,
     snapshot: Snapshot,
-    directory: u64,
-    taken: Monotonic,
-    /// How many voters the directory knows.
-    voters: usize,
-    cluster: String,
-    /// The members that it knows, and so dials.
-    known: Vec<NodeId>,
+    /// Identifies the data directory among those that the node has had.
+    directory/*>directory_id*/: u64,
+    taken/*>taken_at*/: Monotonic,
+    /// The number of metadata voters that the directory lists.
+    voters/*>voter_count*/: usize,
+    cluster/*>cluster_id*/: String,
+    /// The members that the directory lists. A restored node connects to these.
+    known/*>members*/: Vec<NodeId>,
 }
 
-/// A backup that was put back, and doesn't know that yet.
-pub(super) struct Unnoticed {
+/// A restored backup whose node has not yet detected that its data is outdated.
+pub(super) struct Unnoticed/*>UndetectedRestore*/ {
     node: NodeId,
-    directory: u64,
-    taken: Monotonic,
+    /// Identifies the data directory among those that the node has had.
+    directory/*>directory_id*/: u64,
+    /// The time at which the backup was taken.
+    taken/*>taken_at*/: Monotonic,
+    /// The directory's age counter in the backup.
     counter: u64,
-    /// The peers that have a later value on disk, each with the process that has told it.
+    /// The peers that have stored a later value of the counter, each with the id of the process
+    /// that sent it.
     witnesses: Vec<(NodeId, u64)>,
-    /// Those of them that it dials at its start. None for a single node, which is rebuilt once it is dialled.
-    known: Option<Vec<NodeId>>,
-    /// It is of a single node, which others have joined since.
-    has_grown: bool,
-    /// Nothing more is excused for it.
-    is_past: bool,
+    /// The members that the node connects to at its start. `None` for a single node, which is
+    /// rebuilt once any peer connects to it.
+    known/*>known_members*/: Option<Vec<NodeId>>,
+    /// Whether the backup is of a single node that others have joined since.
+    has_grown/*>has_cluster_grown*/: bool,
+    /// Whether this restore excuses no further losses.
+    is_past/*>is_done_excusing*/: bool,
 }
 
-/// The file `age`, as `src/peers/age_file.rs` describes it.
+/// The contents of a node's file `age`, with which restored backups are detected.
+/// `src/peers/age_file.rs` describes the format.
 #[derive(Default)]
-struct Age {
+struct Age/*>AgeFile*/ {
+    /// The age counter of the node's own data directory.
     counter: u64,
-    /// Of each peer: the counter, and the process that has told it.
-    heard: Vec<(NodeId, u64, u64)>,
+    /// Each peer's id, the highest counter received from it, and the id of the process that sent
+    /// it.
+    heard/*>peer_counters*/: Vec<(NodeId, u64, u64)>,
 }
 
 impl Age {
-    fn of(node: &Node) -> Self {
+    /// Reads the file from a node's disk. Returns the default if it doesn't exist.
+    fn of/*>read*/(node: &Node) -> Self {
         let bytes = node
             .host
             .disk(|disk| disk.peek(&Path::new(DIR).join("age")));
-        let peer = |peer: &[u8]| {
+        let parse_peer = |peer: &[u8]| {
             (
                 NodeId((&peer[..4]).get_i32_le()),
                 (&peer[12..]).get_u64_le(),
@@ -69,133 +88,138 @@ impl Age {
             )
         };
         bytes.map_or_else(Self::default, |bytes| Self {
-            counter: (&bytes[28..]).get_u64_le(),
-            heard: bytes[37..].chunks(23).map(peer).collect(),
+            counter: (&bytes[COUNTER_POSITION..]).get_u64_le(),
+            heard: bytes[PEERS_POSITION..].chunks(PEER_BYTES).map(parse_peer).collect(),
         })
     }
 }
 
 impl Backup {
-    /// Of a running node, this is the snapshot of a virtual machine's disk.
-    pub(super) fn take(scene: &Scene, node: &Node) -> Option<Self> {
+    /// Backs up a node's data directory, or returns `None` if it belongs to no cluster. For a
+    /// running node, this acts like a snapshot of a virtual machine's disk.
+    pub(super) fn take(scenario: &Scene, node: &Node) -> Option<Self> {
         let cluster = node.cluster()?;
-        let stored = node.stored("member.json")?;
+        let member_file = node.stored("member.json")?;
         let lists =
-            ["voters", "learners"].map(|list| stored[list].as_array().cloned().unwrap_or_default());
-        let known = lists
+            ["voters", "learners"].map(|list| member_file[list].as_array().cloned().unwrap_or_default());
+        let members = lists
             .iter()
             .flatten()
             .map(|member| NodeId(member["node"].as_i64().expect("an id") as i32));
-        scene.tell(format!("back up {}", node.id));
+        scenario.tell(format!("back up {}", node.id));
         Some(Self {
             node: node.clone(),
             snapshot: node.host.disk(|disk| disk.snapshot()),
             directory: node.directory(),
-            taken: scene.rt.now(),
+            taken: scenario.rt.now(),
             voters: lists[0].len(),
             cluster,
-            known: known.collect(),
+            known: members.collect(),
         })
     }
 
-    /// Puts it in the place of the node's data directory, unless the node has another directory or cluster since.
-    pub(super) fn put_back(&self, scene: &Scene) {
+    /// Kills the node and replaces its data directory with the backup. Does nothing if the node has
+    /// changed its directory or cluster since.
+    pub(super) fn put_back/*>restore*/(&self, scenario: &Scene) {
         let node = &self.node;
         if node.directory() != self.directory
-            || node.cluster().is_some_and(|now| now != self.cluster)
+            || node.cluster().is_some_and(|current| current != self.cluster)
         {
             return;
         }
-        scene.tell(format!(
+        scenario.tell(format!(
             "restore {}, from a cluster of {}",
             node.id, self.voters
         ));
-        audit::destroy(scene, node, || {
+        audit::destroy(scenario, node, || {
             node.kill();
             node.host.disk(|disk| disk.restore(&self.snapshot));
-            scene.ledger.with(|ledger| ledger.wound(node.id));
+            scenario.ledger.with(|ledger| ledger.wound(node.id));
         });
-        scene
+        scenario
             .ledger
             .with(|ledger| ledger.forks.extend((self.voters == 1).then_some(node.id)));
         let counter = Age::of(node).counter;
         let witness = |peer: &Node| {
-            let mut heard = Age::of(peer).heard.into_iter();
-            let (.., process) = heard.find(|(of, heard, _)| *of == node.id && *heard > counter)?;
+            let mut entries = Age::of(peer).heard.into_iter();
+            let (.., process) = entries.find(|(id, received, _)| *id == node.id && *received > counter)?;
             Some((peer.id, process))
         };
-        let unnoticed = Unnoticed {
+        let restore = Unnoticed {
             node: node.id,
             directory: self.directory,
             taken: self.taken,
             counter,
             known: (self.voters > 1).then(|| self.known.clone()),
-            has_grown: self.voters == 1 && scene.members().iter().any(|other| other.id != node.id),
+            has_grown: self.voters == 1 && scenario.members().iter().any(|other| other.id != node.id),
             is_past: false,
-            witnesses: scene.others(node).iter().filter_map(witness).collect(),
+            witnesses: scenario.others(node).iter().filter_map(witness).collect(),
         };
-        scene.notes.with(|notes| notes.unnoticed.push(unnoticed));
-        scene.look();
+        scenario.notes.with(|notes| notes.unnoticed.push(restore));
+        scenario.look();
     }
 }
 
 impl Unnoticed {
-    /// Excuses what has to be excused now. False once the node has noticed, or never will.
-    pub(super) fn follow(&mut self, scene: &Scene) -> bool {
-        let goes_on = !self.is_past && self.excuse(scene);
-        self.is_past = !goes_on;
-        let goes_on = goes_on || self.is_beside_its_cluster(scene);
-        // A fork's metadata is given up, and with it the nodes that it has let in.
-        if goes_on && self.has_grown && scene.node(self.node).is_serving() {
-            let joining = scene.nodes_that(|node| node.is_blank() && node.is_running());
+    /// Excuses in the ledger what this restore may have cost by now. Returns false once the node
+    /// has detected the restore, or never will.
+    pub(super) fn follow/*>update_ledger*/(&mut self, scenario: &Scene) -> bool {
+        let is_pending = !self.is_past && self.excuse(scenario);
+        self.is_past = !is_pending;
+        let is_pending = is_pending || self.is_beside_its_cluster(scenario);
+        // A fork's metadata will be discarded, and with it the nodes that joined the fork.
+        if is_pending && self.has_grown && scenario.node(self.node).is_serving() {
+            let joining = scenario.nodes_that(|node| node.is_blank() && node.is_running());
             joining.iter().for_each(Node::allow_to_leave);
         }
 
-        scene
+        scenario
             .ledger
-            .with(|ledger| ledger.forks.retain(|node| goes_on || *node != self.node));
-        goes_on
+            .with(|ledger| ledger.forks.retain(|node| is_pending || *node != self.node));
+        is_pending
     }
 
-    /// A single node still serves alone, though its cluster has grown. No peer need have heard a later counter, for a
-    /// full disk stores none.
-    fn is_beside_its_cluster(&self, scene: &Scene) -> bool {
-        let node = scene.node(self.node);
-        let voters = || Some(node.stored("member.json")?["voters"].as_array()?.len());
+    /// Returns whether a restored single node is still its own only voter, although its cluster has
+    /// grown. There may be no witness, because a full disk stores no counter.
+    fn is_beside_its_cluster/*>is_still_forked*/(&self, scenario: &Scene) -> bool {
+        let node = scenario.node(self.node);
+        let voter_count = || Some(node.stored("member.json")?["voters"].as_array()?.len());
 
         self.has_grown
             && node.directory() == self.directory
-            && scene.others(node).iter().any(|other| !other.is_blank())
-            && voters() == Some(1)
+            && scenario.others(node).iter().any(|other| !other.is_blank())
+            && voter_count() == Some(1)
     }
 
-    fn excuse(&mut self, scene: &Scene) -> bool {
-        let node = scene.node(self.node);
+    /// Excuses the loss of everything since the backup if no witness can reveal the restore to the
+    /// node. Returns whether the restore must be checked again.
+    fn excuse/*>excuse_losses*/(&mut self, scenario: &Scene) -> bool {
+        let node = scenario.node(self.node);
         if node.directory() != self.directory || Age::of(node).counter > self.counter + JUMP_MIN {
-            // A fork serves until it has written that down.
+            // A fork keeps serving until it has stored that it is outdated.
             return node.is_serving()
-                && scene.ledger.with(|ledger| ledger.forks.contains(&node.id));
+                && scenario.ledger.with(|ledger| ledger.forks.contains(&node.id));
         }
         self.witnesses.retain(|(peer, process)| {
-            Age::of(scene.node(*peer))
+            Age::of(scenario.node(*peer))
                 .heard
                 .iter()
-                .any(|(of, heard, by)| (*of, by) == (node.id, process) && *heard > self.counter)
+                .any(|(id, received, sender)| (*id, sender) == (node.id, process) && *received > self.counter)
         });
-        let is_in_reach = |(peer, _): &(NodeId, u64)| {
+        let is_reachable = |(peer, _): &(NodeId, u64)| {
             self.known.as_ref().is_none_or(|known| known.contains(peer))
-                && scene.are_in_reach(node, scene.node(*peer))
+                && scenario.are_in_reach(node, scenario.node(*peer))
         };
         let takes_part = !node.brokers().is_empty();
-        if self.witnesses.is_empty() || takes_part && !self.witnesses.iter().any(is_in_reach) {
-            // All that was decided since the backup may be decided otherwise.
-            scene.ledger.with(|ledger| {
+        if self.witnesses.is_empty() || takes_part && !self.witnesses.iter().any(is_reachable) {
+            // Everything that was committed since the backup may now be replaced.
+            scenario.ledger.with(|ledger| {
                 ledger.release(|record| record.sent + UNDER_WAY >= self.taken);
                 ledger.metadata.may_wait = true;
             });
-            scene.metadata_went_back();
-            scene.notes.with(|notes| notes.may_be_forked = true);
-            // That history may never have had the nodes that joined since.
+            scenario.metadata_went_back();
+            scenario.notes.with(|notes| notes.may_be_forked = true);
+            // The restored metadata may lack the nodes that have joined since.
             let is_new = |other: &Node| {
                 !other.is_blank()
                     && self
@@ -203,7 +227,7 @@ impl Unnoticed {
                         .as_ref()
                         .is_some_and(|known| !known.contains(&other.id))
             };
-            scene
+            scenario
                 .nodes_that(is_new)
                 .iter()
                 .for_each(Node::allow_to_leave);

@@ -1,4 +1,4 @@
-//! Producers, and a reader of one replica.
+//! Writes marked records, and reads them back from a single replica.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +19,19 @@ use super::topics::Topic;
 use super::{groups, transactions};
 use crate::cluster::node::{Handle, Node};
 
-/// Batches of such records are written around the journal.
-const LARGE_BYTES: u64 = 100_000;
-const PRODUCE_WITHIN: Duration = Duration::from_secs(1);
-/// A partition puts aborted transactions into a file once it has more than 20,000.
-const ABORTS: i64 = 21_000;
-const ABORTS_AT_ONCE: i64 = 1_000;
+/// The most padding of a large record. Batches of such records take the bulk path, which bypasses
+/// the journal.
+const LARGE_BYTES/*>LARGE_PADDING_BYTES_MAX*/: u64 = 100_000;
+const PRODUCE_WITHIN/*>PRODUCE_TIMEOUT*/: Duration = Duration::from_secs(1);
+/// The number of transactions that [`abort_many`] aborts. A partition moves aborted transactions to
+/// a file once it has more than 20,000.
+const ABORTS/*>ABORT_COUNT*/: i64 = 21_000;
+/// The number of transactions that are written and aborted together.
+const ABORTS_AT_ONCE/*>ABORTS_PER_ROUND*/: i64 = 1_000;
+const FETCH_BYTES_MAX: u64 = 1 << 20;
 
-fn request(key: PartitionKey, batch: BytesMut) -> ProduceRequest {
+/// Builds a request with `acks=all` for one batch.
+fn request/*>produce_request*/(key: PartitionKey, batch: BytesMut) -> ProduceRequest {
     ProduceRequest {
         acks: Acks::InSync,
         timeout: PRODUCE_WITHIN,
@@ -34,106 +39,114 @@ fn request(key: PartitionKey, batch: BytesMut) -> ProduceRequest {
     }
 }
 
-fn part(key: PartitionKey, batch: BytesMut, verified: Verified) -> ProducePart {
+/// Wraps a batch as one partition's part of a produce request.
+fn part/*>produce_part*/(key: PartitionKey, batch: BytesMut, verified: Verified) -> ProducePart {
     ProducePart {
         key,
         verified,
-        header: BatchHeader::parse(&batch).expect("it was just built"),
+        header: BatchHeader::parse(&batch).expect("the batch was just built"),
         batch,
     }
 }
 
-/// Sends one batch, once. True if it is acknowledged.
-pub(super) async fn send(scene: &Scene, topic: Topic) -> bool {
-    if let Some(mirror) = scene.mirror_of(topic) {
-        return mirror.takes_records(scene).await;
+/// Tries once to write to a topic, and returns whether that is acknowledged. An internal topic is
+/// written through its coordinator.
+pub(super) async fn send/*>try_write*/(scenario: &Scene, topic: Topic) -> bool {
+    if let Some(mirror) = scenario.mirror_of(topic) {
+        return mirror.takes_records(scenario).await;
     }
     match topic {
-        Topic::Offsets => groups::commit(scene, Topic::Kept).await,
-        Topic::Transactions => transactions::transact(scene).await,
-        Topic::Kept if scene.notes.with(|notes| notes.is_heavy) => {
-            send_padded(scene, topic, LARGE_BYTES).await
+        Topic::Offsets => groups::commit(scenario, Topic::Kept).await,
+        Topic::Transactions => transactions::transact(scenario).await,
+        Topic::Kept if scenario.notes.with(|notes| notes.is_heavy) => {
+            send_padded(scenario, topic, LARGE_BYTES).await
         }
-        _ => send_padded(scene, topic, if scene.chance(50) { 3000 } else { 200 }).await,
+        _ => send_padded(scenario, topic, if scenario.chance(50) { 3000 } else { 200 }).await,
     }
 }
 
 /// Sends up to 3 MB in large batches, as fast as they are acknowledged.
-pub(super) async fn burst(scene: &Scene, topic: Topic) {
-    scene.tell(format!("a burst for {topic:?}"));
-    for _ in 0..10 + scene.below(20) {
-        if !send_padded(scene, topic, LARGE_BYTES).await {
+pub(super) async fn burst/*>send_burst*/(scenario: &Scene, topic: Topic) {
+    scenario.tell(format!("a burst for {topic:?}"));
+    for _ in 0..10 + scenario.below(20) {
+        if !send_padded(scenario, topic, LARGE_BYTES).await {
             return;
         }
     }
 }
 
-/// Whether any node acknowledges a record of a topic that the ledger doesn't know.
-pub(super) async fn is_taken(scene: &Scene, topic: TopicId) -> bool {
+/// Returns whether any node acknowledges a record for a topic that is not in the ledger.
+pub(super) async fn is_taken/*>is_writable*/(scenario: &Scene, topic: TopicId) -> bool {
     let key = PartitionKey {
         topic,
         partition: PartitionIndex(0),
     };
-    for node in scene.nodes.iter() {
+    for node in scenario.nodes.iter() {
         let mut builder = BatchBuilder::new(Codec::None);
         builder
-            .push(scene.rt.wall(), None, None, &[])
+            .push(scenario.rt.wall(), None, None, &[])
             .expect("a small record fits");
         let request = request(key, builder.finish());
         let produce = |broker: Handle| async move { broker.produce(request).await[0].is_ok() };
-        if node.call(&scene.rt, PATIENCE, produce).await == Some(true) {
+        if node.call(&scenario.rt, PATIENCE, produce).await == Some(true) {
             return true;
         }
     }
     false
 }
 
-async fn send_padded(scene: &Scene, topic: Topic, padding_bytes: u64) -> bool {
-    send_as(scene, topic, ProducerState::NONE, padding_bytes).await
+/// Sends one batch without a producer id, and returns whether it is acknowledged.
+async fn send_padded(scenario: &Scene, topic: Topic, padding_bytes_max: u64) -> bool {
+    send_as(scenario, topic, ProducerState::NONE, padding_bytes_max).await
 }
 
-pub(super) async fn send_as(
-    scene: &Scene,
+/// Sends one to three marked records to the topic's leader, and enters them in the ledger. Returns
+/// whether the batch is acknowledged.
+pub(super) async fn send_as/*>send_as_producer*/(
+    scenario: &Scene,
     topic: Topic,
     producer: ProducerState,
-    padding_bytes: u64,
+    padding_bytes_max: u64,
 ) -> bool {
-    let Some(leader) = scene.leader(topic) else {
+    let Some(leader) = scenario.leader(topic) else {
         return false;
     };
-    let time = TimestampMs(scene.rt.wall().0 - topic.age_ms());
+    let timestamp = TimestampMs(scenario.rt.wall().0 - topic.age_ms());
     let mut builder = BatchBuilder::new(Codec::None);
     let mut ids = Vec::new();
     builder.producer(producer);
-    for _ in 0..1 + scene.below(3) {
-        let is_superseded = scene.chance(400);
+    for _ in 0..1 + scenario.below(3) {
+        let is_superseded = scenario.chance(400);
         let record = Record {
             is_superseded,
-            ..Record::new(topic, scene.rt.now())
+            ..Record::new(topic, scenario.rt.now())
         };
-        let id = scene.ledger.with(|ledger| ledger.send(record));
+        let id = scenario.ledger.with(|ledger| ledger.send(record));
+        // All superseded records share one key, so that compaction has something to remove.
         let key = if is_superseded { RecordId::MAX } else { id };
 
-        let value = marks::value(id, scene.below(padding_bytes) as usize);
-        let pushed = builder.push(time, Some(&key.to_le_bytes()), Some(&value), &[]);
+        let value = marks::value(id, scenario.below(padding_bytes_max) as usize);
+        let pushed = builder.push(timestamp, Some(&key.to_le_bytes()), Some(&value), &[]);
         pushed.expect("a small record fits");
         ids.push(id);
     }
-    let request = request(scene.key(topic), builder.finish());
-    let ledger = scene.ledger.clone();
+    let request = request(scenario.key(topic), builder.finish());
+    let ledger = scenario.ledger.clone();
     let produce = |broker: Handle| async move {
         let produced = broker.produce(request).await.pop()?.ok()?;
-        // The ledger hears it on the broker's core, so that no fault comes in between.
+        // Update the ledger on the broker's core, so that no fault can come between the
+        // acknowledgement and its entry.
         for (offset, id) in (produced.base.0..).map(Offset).zip(ids) {
             ledger.with(|ledger| ledger.acknowledge(id, offset, broker.node()));
         }
         Some(())
     };
-    leader.call(&scene.rt, PATIENCE, produce).await == Some(Some(()))
+    leader.call(&scenario.rt, PATIENCE, produce).await == Some(Some(()))
 }
 
-/// Writes 1.5 MB of settings for a group that nobody uses, so that a replica of the metadata needs many appends to catch up.
-pub(super) async fn fill_metadata(scene: &Scene) {
+/// Writes 1.5 MB of settings for an unused group, so that a replica of the metadata needs many
+/// appends to catch up.
+pub(super) async fn fill_metadata(scenario: &Scene) {
     for round in 0..50 {
         let change = ConfigChange {
             name: "consumer.session.timeout.ms".into(),
@@ -145,7 +158,7 @@ pub(super) async fn fill_metadata(scene: &Scene) {
             replace: false,
             validate_only: false,
         };
-        match scene.ask(request).await {
+        match scenario.ask(request).await {
             Some(reply) => assert_eq!(reply, AdminReply::Done(vec![Ok(())])),
             None => return,
         }
@@ -153,9 +166,9 @@ pub(super) async fn fill_metadata(scene: &Scene) {
 }
 
 /// Aborts so many transactions that each replica has a `.aside` file. No coordinator takes part.
-pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
-    let key = scene.key(topic);
-    let time = scene.rt.wall();
+pub(super) async fn abort_many/*>abort_many_transactions*/(scenario: &Scene, topic: Topic) {
+    let key = scenario.key(topic);
+    let timestamp = scenario.rt.wall();
     let epoch = |round: i64| ProducerEpoch(round as i16);
     let batch = |id: ProducerId, round: i64| {
         let mut builder = BatchBuilder::new(Codec::None);
@@ -164,7 +177,7 @@ pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
             epoch: epoch(round),
             base_sequence: 0,
         });
-        let pushed = builder.push(time, Some(b""), Some(b"aborted"), &[]);
+        let pushed = builder.push(timestamp, Some(b""), Some(b"aborted"), &[]);
         pushed.expect("a small record fits");
         part(key, builder.finish(), Verified::ByEpoch)
     };
@@ -179,10 +192,10 @@ pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
         rule: MarkerEpoch::Above,
     };
     let producers = || (0..ABORTS_AT_ONCE).map(ProducerId);
-    let reserved = scene.ask(AdminRequest::ReserveProducerIds);
+    let reserved = scenario.ask(AdminRequest::ReserveProducerIds);
     assert!(
         reserved.await.is_some(),
-        "a sound cluster gives producer ids"
+        "a healthy cluster reserves producer ids"
     );
     for round in 0..ABORTS / ABORTS_AT_ONCE {
         let request = ProduceRequest {
@@ -199,30 +212,31 @@ pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
                 .iter()
                 .all(Result::is_ok)
         };
-        let leader = scene.leader(topic).expect("a sound partition has a leader");
-        let is_aborted = leader.call(&scene.rt, 2 * PATIENCE, abort).await;
-        assert_eq!(is_aborted, Some(true), "a sound partition takes markers");
+        let leader = scenario.leader(topic).expect("a healthy partition has a leader");
+        let is_aborted = leader.call(&scenario.rt, 2 * PATIENCE, abort).await;
+        assert_eq!(is_aborted, Some(true), "a healthy partition accepts markers");
     }
 }
 
-/// What a reader gets from the replica of one node, from its log start to its end.
+/// Reads a node's replica from its log start to its end, and returns the marked records by offset.
 ///
 /// # Errors
-/// Why the node doesn't give it, in words.
+/// If the node doesn't respond, or refuses a fetch. The text continues a sentence that begins with
+/// the node.
 ///
 /// # Panics
-/// If a reader of committed records gets one of an aborted transaction.
-pub(super) async fn read(
-    scene: &Scene,
-    machine: &Node,
+/// If a `read_committed` fetch exposes a record of an aborted transaction.
+pub(super) async fn read/*>read_replica*/(
+    scenario: &Scene,
+    node: &Node,
     topic: Topic,
     isolation: Isolation,
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
-    let mut found = BTreeMap::new();
+    let mut ids_by_offset = BTreeMap::new();
     let mut next = Offset(0);
     loop {
-        let fetched = match fetch(scene, machine, topic, isolation, next).await {
-            None => return Err(format!("is {:?}: {:?}", machine.stage(), machine.unready())),
+        let fetched = match fetch(scenario, node, topic, isolation, next).await {
+            None => return Err(format!("is {:?}: {:?}", node.stage(), node.unready())),
             Some(Err(Error::OffsetOutOfRange { start, .. })) if start > next => {
                 next = start;
                 continue;
@@ -231,26 +245,26 @@ pub(super) async fn read(
             Some(Ok(fetched)) => fetched,
         };
         let Some(end) = fetched.end().filter(|end| *end > next) else {
-            return Ok(found);
+            return Ok(ids_by_offset);
         };
         for (offset, id) in visible(&fetched) {
-            let node = machine.id;
+            let node_id = node.id;
             let topic = topic.name();
             let may_see = id.is_some() || isolation == Isolation::Uncommitted;
             assert!(
                 may_see,
-                "aborted: node {node} serves offset {offset} of {topic}"
+                "aborted: node {node_id} serves offset {offset} of {topic}"
             );
-            found.extend(id.map(|id| (offset, id)));
+            ids_by_offset.extend(id.map(|id| (offset, id)));
         }
         next = end;
     }
 }
 
-/// One fetch from the replica of one node. None without an answer.
+/// Sends one fetch to a node's replica, whether or not it leads. Returns `None` without a response.
 pub(super) async fn fetch(
-    scene: &Scene,
-    machine: &Node,
+    scenario: &Scene,
+    node: &Node,
     topic: Topic,
     isolation: Isolation,
     offset: Offset,
@@ -260,33 +274,34 @@ pub(super) async fn fetch(
         isolation,
         wait_max: Duration::ZERO,
         bytes_min: 0,
-        bytes_max: 1 << 20,
+        bytes_max: FETCH_BYTES_MAX,
         parts: vec![FetchPart {
-            key: scene.key(topic),
+            key: scenario.key(topic),
             offset,
             leader_epoch: None,
-            bytes_max: 1 << 20,
+            bytes_max: FETCH_BYTES_MAX,
         }],
     };
     let fetch = |broker: Handle| async move { broker.fetch(request).await.pop() };
-    machine.call(&scene.rt, PATIENCE, fetch).await.flatten()
+    node.call(&scenario.rt, PATIENCE, fetch).await.flatten()
 }
 
-/// The records that a client shows. One without a mark was aborted.
-fn visible(fetched: &Fetched) -> Vec<(Offset, Option<RecordId>)> {
-    let named = fetched.aborted.iter().map(|one| (one.first, one.producer));
-    let mut aborted = Aborted::new(named.collect());
+/// Returns the offset and id of each record that a consumer would deliver from a fetch. A record
+/// without an id belongs to an aborted transaction.
+fn visible/*>visible_records*/(fetched: &Fetched) -> Vec<(Offset, Option<RecordId>)> {
+    let transactions = fetched.aborted.iter().map(|aborted_range| (aborted_range.first, aborted_range.producer));
+    let mut aborted = Aborted::new(transactions.collect());
     let bytes = fetched.batches.concat();
     let mut visible = Vec::new();
     for batch in batches(&bytes) {
-        let (header, batch) = batch.expect("whole batches");
-        let records = records(batch, 64 << 20).expect("a sound batch");
-        let records: Vec<_> = records.iter().map(|r| r.expect("a sound record")).collect();
+        let (header, batch) = batch.expect("complete batches");
+        let records = records(batch, 64 << 20).expect("a valid batch");
+        let records: Vec<_> = records.iter().map(|record| record.expect("a valid record")).collect();
         let is_control = header.attributes.is_control();
-        let mark = records.first().and_then(|r| r.key).filter(|_| is_control);
-        if !aborted.hides(&header, mark) && !is_control {
+        let control_key = records.first().and_then(|record| record.key).filter(|_| is_control);
+        if !aborted.hides(&header, control_key) && !is_control {
             let id = |value: Option<&[u8]>| marks::in_bytes(value?).next();
-            visible.extend(records.iter().map(|r| (r.offset, id(r.value))));
+            visible.extend(records.iter().map(|record| (record.offset, id(record.value))));
         }
     }
     visible

@@ -1,4 +1,4 @@
-//! What each kind of damage means to the ledger. The nemesis is refused nothing.
+//! Enters each kind of damage in the ledger. This workload lets the nemesis inflict all of them.
 
 use std::path::Path;
 
@@ -19,8 +19,8 @@ impl Checker for Scene {
             self.ledger.with(|ledger| ledger.lose_power(node.id));
         }
         // After other losses, the only copy of a record may be one that is not flushed yet.
-        let is_first = self.ledger.with(|ledger| ledger.wounded.is_empty());
-        if damage == Damage::Process || damage == Damage::Unflushed && is_first {
+        let is_first_loss = self.ledger.with(|ledger| ledger.wounded.is_empty());
+        if damage == Damage::Process || damage == Damage::Unflushed && is_first_loss {
             return inflict();
         }
         audit::destroy(self, node, || {
@@ -41,24 +41,27 @@ impl Checker for Scene {
     }
 }
 
+/// Returns whether a path is within the journals' directory.
 fn is_journal(path: &Path) -> bool {
     path.starts_with(Path::new(DIR).join("journal"))
 }
 
-fn topics_in(scene: &Scene, path: &Path) -> Vec<Topic> {
-    let is_in =
-        |topic: &Topic| is_journal(path) || path.starts_with(topic_folder(scene.key(*topic).topic));
-    Topic::ALL.into_iter().filter(is_in).collect()
+/// Returns the topics whose records may be stored at a path. For a journal, these are all topics.
+fn topics_in/*>affected_topics*/(scenario: &Scene, path: &Path) -> Vec<Topic> {
+    let is_affected =
+        |topic: &Topic| is_journal(path) || path.starts_with(topic_folder(scenario.key(*topic).topic));
+    Topic::ALL.into_iter().filter(is_affected).collect()
 }
 
-/// The replicas with this file count for no quorum any more.
-fn note_corrupt(scene: &Scene, node: &Node, path: &Path) {
-    let topics = topics_in(scene, path);
-    scene.tell(format!(
+/// Marks the node's replicas that use this file as corrupt, so they no longer count towards a
+/// quorum.
+fn note_corrupt/*>note_corrupt_replicas*/(scenario: &Scene, node: &Node, path: &Path) {
+    let topics = topics_in(scenario, path);
+    scenario.tell(format!(
         "node {} gets corrupt replicas of {topics:?}",
         node.id
     ));
-    scene.ledger.with(|ledger| {
+    scenario.ledger.with(|ledger| {
         for topic in &topics {
             ledger.of(*topic).quorum.corrupt.insert(node.id);
         }
@@ -68,46 +71,49 @@ fn note_corrupt(scene: &Scene, node: &Node, path: &Path) {
     });
 }
 
-fn note_deletion(scene: &Scene, node: &Node, path: &Path) {
-    note_corrupt(scene, node, path);
+/// Notes in the ledger that the nemesis is about to delete a node's file.
+fn note_deletion(scenario: &Scene, node: &Node, path: &Path) {
+    note_corrupt(scenario, node, path);
     let newest = files(node, "log")
         .into_iter()
         .rfind(|(other, _)| other.parent() == path.parent());
+    // A running node may keep writing to its newest segment after the file is unlinked.
     if node.is_running() && newest.is_some_and(|(newest, _)| newest == path) {
-        for topic in topics_in(scene, path) {
-            scene
+        for topic in topics_in(scenario, path) {
+            scenario
                 .ledger
                 .with(|ledger| ledger.of(topic).unlinked.insert(node.id, node.life()));
         }
     }
 }
 
-/// A flip among the records of a batch costs the node that batch. Any other one may cost it the file.
-fn note_flip(scene: &Scene, node: &Node, path: &Path, position: usize) {
-    let peek = |ending| {
+/// Notes in the ledger that a bit is about to flip in a file. A flip among the records of a batch
+/// costs the node that batch. Any other flip may cost it the whole segment.
+fn note_flip/*>note_bit_flip*/(scenario: &Scene, node: &Node, path: &Path, position: usize) {
+    let peek = |extension| {
         node.host
-            .disk(|disk| disk.peek(&path.with_extension(ending)))
+            .disk(|disk| disk.peek(&path.with_extension(extension)))
             .unwrap_or_default()
     };
-    let log = peek("log");
+    let segment = peek("log");
     let mut end = 0;
-    let hit = batches(&log).map_while(Result::ok).find_map(|(_, batch)| {
+    let hit_batch = batches(&segment).map_while(Result::ok).find_map(|(_, batch)| {
         let records = end + BatchHeader::BYTES..end + batch.len();
         end = records.end;
         (records.contains(&position) && path.extension()? == "log").then_some(batch)
     });
-    let mut lost = Marks::from_iter(marks::in_bytes(hit.unwrap_or_default()));
+    let mut lost = Marks::from_iter(marks::in_bytes(hit_batch.unwrap_or_default()));
     if lost.is_empty() {
-        note_corrupt(scene, node, path);
-        lost.extend(marks::in_bytes(&[log, peek("map")].concat()));
+        note_corrupt(scenario, node, path);
+        lost.extend(marks::in_bytes(&[segment, peek("map")].concat()));
     } else {
-        scene.tell(format!(
+        scenario.tell(format!(
             "node {} gets a corrupt batch of {:?}",
             node.id,
-            topics_in(scene, path)
+            topics_in(scenario, path)
         ))
     }
-    scene
+    scenario
         .ledger
         .with(|ledger| lost.iter().for_each(|id| ledger.rot(*id, node.id)));
 }

@@ -1,5 +1,7 @@
-//! Consumer groups that commit offsets. Each commit has a group of its own, whose name is a mark. So the ledger follows
-//! it through the files of `__consumer_offsets` like any record.
+//! Commits and checks the offsets of consumer groups.
+//!
+//! Each commit uses a new group whose name is a mark. So the ledger tracks the commit through the
+//! files of `__consumer_offsets` like any record.
 
 use std::collections::BTreeMap;
 
@@ -12,79 +14,86 @@ use super::marks::{RecordId, mark};
 use super::scene::{PATIENCE, Scene};
 use super::topics::Topic;
 
-/// Of all groups or all transactions: each internal topic has one partition.
-pub(super) async fn coordinator(scene: &Scene, of: Topic) -> Option<(NodeId, Connection)> {
-    let any = Connection::open(&scene.rt, scene.any_serving()?.address())
+/// Connects to the group or transaction coordinator, whichever uses `internal_topic`. Each internal
+/// topic has one partition, so there is one coordinator of each kind.
+pub(super) async fn coordinator/*>connect_to_coordinator*/(scenario: &Scene, internal_topic: Topic) -> Option<(NodeId, Connection)> {
+    let bootstrap = Connection::open(&scenario.rt, scenario.any_serving()?.address())
         .await
         .ok()?;
-    let found = match of {
-        Topic::Offsets => any.find_coordinator("any"),
-        _ => any.find_transaction_coordinator("any"),
+    let lookup = match internal_topic {
+        Topic::Offsets => bootstrap.find_coordinator("any"),
+        _ => bootstrap.find_transaction_coordinator("any"),
     };
-    let address = found.await?.told.ok()?;
-    let node = scene.nodes.iter().find(|node| node.address() == address)?;
-    Some((node.id, Connection::open(&scene.rt, address).await.ok()?))
+    let address = lookup.await?.told.ok()?;
+    let node = scenario.nodes.iter().find(|node| node.address() == address)?;
+    Some((node.id, Connection::open(&scenario.rt, address).await.ok()?))
 }
 
-/// Commits an offset of a topic, once. True if that is acknowledged.
-pub(super) async fn commit(scene: &Scene, of: Topic) -> bool {
+/// Tries once to commit an offset of `topic` for a new group, and enters it in the ledger. Returns
+/// whether it is acknowledged.
+pub(super) async fn commit/*>try_commit*/(scenario: &Scene, topic: Topic) -> bool {
     let committing = async {
-        let (node, connection) = coordinator(scene, Topic::Offsets).await?;
+        let (node, connection) = coordinator(scenario, Topic::Offsets).await?;
         let record = Record {
-            about: of,
-            ..Record::new(Topic::Offsets, scene.rt.now())
+            about: topic,
+            ..Record::new(Topic::Offsets, scenario.rt.now())
         };
-        let id = scene.ledger.with(|ledger| ledger.send(record));
+        let id = scenario.ledger.with(|ledger| ledger.send(record));
         let offset = Offset(id.into());
         connection
-            .commit_offset(&mark(id), scene.partition(of), offset)
+            .commit_offset(&mark(id), scenario.partition(topic), offset)
             .await?
             .told
             .ok()?;
-        scene
+        scenario
             .ledger
             .with(|ledger| ledger.acknowledge(id, offset, node));
         Some(())
     };
-    timeout(&scene.rt, PATIENCE, committing).await == Ok(Some(()))
+    timeout(&scenario.rt, PATIENCE, committing).await == Ok(Some(()))
 }
 
-/// A coordinator that answers has the offsets of this topic. The end of a run can't tell that of a topic that is deleted.
-pub(super) async fn check(scene: &Scene, of: Topic) {
-    let mut owed = scene
+/// Fails the seed if the coordinator responds and lacks an owed offset of `topic`. The final checks
+/// come too late for a topic that is deleted during the run.
+pub(super) async fn check/*>check_offsets*/(scenario: &Scene, topic: Topic) {
+    let mut owed = scenario
         .ledger
         .with(|ledger| ledger.owed(Topic::Offsets, Claim::Served));
-    scene
+    scenario
         .ledger
-        .with(|ledger| owed.retain(|id| ledger.records[*id as usize].about == of));
-    if let Ok(found) = read(scene, &owed).await
-        && let Err(why) = scene.ledger.with(|ledger| ledger.check_read(&owed, &found))
+        .with(|ledger| owed.retain(|id| ledger.records[*id as usize].about == topic));
+    if let Ok(offsets) = read(scenario, &owed).await
+        && let Err(reason) = scenario.ledger.with(|ledger| ledger.check_read(&owed, &offsets))
     {
-        scene.fail(format!("forgotten: the coordinator {why}"));
+        scenario.fail(format!("forgotten: the coordinator {reason}"));
     }
 }
 
-/// Those of these commits that the coordinator has, by their offsets.
-pub(super) async fn read(
-    scene: &Scene,
+/// Fetches the offset of each commit's group from the coordinator, and returns the commits by
+/// offset.
+///
+/// # Errors
+/// If the coordinator returns an error, or doesn't respond in time.
+pub(super) async fn read/*>fetch_offsets*/(
+    scenario: &Scene,
     commits: &[RecordId],
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
     let reading = async {
-        let (_, connection) = coordinator(scene, Topic::Offsets).await?;
-        let mut found = BTreeMap::new();
+        let (_, connection) = coordinator(scenario, Topic::Offsets).await?;
+        let mut offsets = BTreeMap::new();
         for id in commits {
-            let of = scene
+            let topic = scenario
                 .ledger
                 .with(|ledger| ledger.records[*id as usize].about);
-            let answer = connection
-                .committed_offset(&mark(*id), scene.partition(of))
+            let response = connection
+                .committed_offset(&mark(*id), scenario.partition(topic))
                 .await?;
-            found.insert(answer.told.ok()?, *id);
+            offsets.insert(response.told.ok()?, *id);
         }
-        Some(found)
+        Some(offsets)
     };
-    let read = timeout(&scene.rt, PATIENCE, reading).await;
+    let read = timeout(&scenario.rt, PATIENCE, reading).await;
     read.ok()
         .flatten()
-        .ok_or("its coordinator doesn't answer".into())
+        .ok_or("its coordinator doesn't respond".into())
 }

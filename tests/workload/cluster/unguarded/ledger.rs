@@ -1,5 +1,7 @@
-//! What corelog owes: which records must be served, which must at least stay on some disk, and which groups may wait
-//! for a person. This is bookkeeping only; it sees no disk and no broker.
+//! Tracks what corelog owes: which records it must serve, which must at least stay on some disk,
+//! and which Raft groups may wait for the operator.
+//!
+//! This is bookkeeping only. It accesses no disk and no broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,45 +12,54 @@ use corelog_broker::PartitionKey;
 use super::marks::RecordId;
 use super::topics::Topic;
 
-pub(super) type Nodes = BTreeSet<NodeId>;
+/// A set of node ids.
+pub(super) type Nodes/*>NodeSet*/ = BTreeSet<NodeId>;
 
-/// What may be asked for a record. After the acknowledgement, a claim only gets weaker.
+/// The guarantee that corelog owes for a record, from weakest to strongest. After the
+/// acknowledgement, a claim only gets weaker.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Claim {
-    /// The nemesis has destroyed it, or an operator has given it up.
+pub(super) enum Claim/*>RecordClaim*/ {
+    /// Nothing is owed: the nemesis has destroyed the record, or the operator has given it up.
     Nothing,
-    /// Its producer has no answer.
-    Unanswered,
-    /// Only corrupt replicas, old directories or logs that were set aside have it. It stays on some disk.
-    Kept,
-    /// Only replicas that the partition moves away from have it. It is served, unless that move ends.
-    UntilMoved,
-    /// Each replica serves it.
+    /// The record was sent, and has no acknowledgement that counts.
+    Unanswered/*>Unacknowledged*/,
+    /// The record must stay on some disk. Only corrupt replicas, old directories or logs that were
+    /// set aside hold it.
+    Kept/*>OnDisk*/,
+    /// The record must be served until the partition's move ends. Only replicas that the move
+    /// removes hold it.
+    UntilMoved/*>ServedUntilMoved*/,
+    /// Each replica must serve the record.
     Served,
 }
 
+/// The ledger's entry for a record or an offset commit that a client has sent.
 #[derive(Clone, Debug)]
-pub(super) struct Record {
+pub(super) struct Record/*>TrackedRecord*/ {
+    /// The topic that stores the record.
     pub topic: Topic,
-    /// It goes with this topic. That is another one for a committed offset.
-    pub about: Topic,
-    /// Its transaction was committed, and its producer has heard so.
+    /// The topic whose deletion removes the record. It differs from `topic` only for a committed
+    /// offset.
+    pub about/*>subject_topic*/: Topic,
+    /// Whether the record is in a transaction whose commit was acknowledged.
     pub is_committed: bool,
-    pub sent: Monotonic,
-    /// Later records have its key, so compaction may remove it.
+    pub sent/*>sent_at*/: Monotonic,
+    /// Whether later records share this record's key, so that compaction may remove it.
     pub is_superseded: bool,
-    /// None until it is acknowledged.
+    /// The record's offset, once it is acknowledged.
     pub offset: Option<Offset>,
+    /// The record's claim, before [`Ledger::claim`] applies the permitted deletions.
     pub claim: Claim,
 }
 
 impl Record {
-    pub(super) fn new(topic: Topic, sent: Monotonic) -> Self {
+    /// Creates the entry of a record that is not acknowledged yet.
+    pub(super) fn new(topic: Topic, sent_at: Monotonic) -> Self {
         Self {
             topic,
             about: topic,
             is_committed: false,
-            sent,
+            sent: sent_at,
             is_superseded: false,
             offset: None,
             claim: Claim::Unanswered,
@@ -56,22 +67,28 @@ impl Record {
     }
 }
 
-/// A setting that lets records go. It covers all that was sent before the operator heard that it was taken back.
+/// The time during which a setting permits deleting records. It covers all records that were sent
+/// before the setting was confirmed as reverted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Permit {
+pub(super) enum Permit/*>DeletionWindow*/ {
+    /// The setting was never in effect.
     #[default]
     Never,
+    /// The setting may be in effect, so any record may be deleted.
     Open,
+    /// The setting was reverted. Records that were sent up to this time may be deleted.
     Until(Monotonic),
 }
 
 impl Permit {
-    pub(super) fn close(&mut self, at: Monotonic) {
+    /// Ends the window at `end`, if it is open.
+    pub(super) fn close(&mut self, end: Monotonic) {
         if *self == Self::Open {
-            *self = Self::Until(at);
+            *self = Self::Until(end);
         }
     }
 
+    /// Returns whether the record was sent before the window ended, and so may be deleted.
     fn covers(self, record: &Record) -> bool {
         match self {
             Self::Never => false,
@@ -81,55 +98,66 @@ impl Permit {
     }
 }
 
-/// The disks that a Raft group depends on.
+/// The damage to the replicas of one Raft group, and whether it has cost the group its quorum.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Quorum {
-    /// Each set of voters that the group may have had since all was well.
+pub(super) struct Quorum/*>QuorumDamage*/ {
+    /// Each set of voters that the group may have had since the cluster was last healthy.
     pub configurations: BTreeSet<Nodes>,
-    /// Files of their replicas were deleted. Nobody knows when that is noticed, so it counts until the disk is replaced.
+    /// The nodes whose replica has a deleted or corrupt file. A node may detect that at any later
+    /// time, so it stays here until its disk is replaced.
     pub corrupt: Nodes,
-    /// The nodes on which a bit of a record's batch was flipped. For all other records they count.
-    pub rotten: BTreeMap<RecordId, Nodes>,
-    /// They may have lost what they had acknowledged and not flushed, since all was well.
-    pub unflushed: Nodes,
-    /// At some moment no majority of a configuration was intact.
-    pub may_wait: bool,
-    /// The same, but for flipped bits in records. Those cost their offsets, and writes go on.
+    /// The nodes on which a bit of each record's batch was flipped. They count as intact for all
+    /// other records.
+    pub rotten/*>corrupt_records*/: BTreeMap<RecordId, Nodes>,
+    /// The nodes that may have lost acknowledged but unflushed records since the cluster was last
+    /// healthy.
+    pub unflushed/*>lost_unflushed*/: Nodes,
+    /// Whether the group may stay unavailable until the operator acts, because at some moment a
+    /// configuration had no intact majority.
+    pub may_wait/*>may_need_operator*/: bool,
+    /// Whether the group has lacked an intact majority even apart from flipped bits in records.
+    /// Such flips cost only their offsets, and writes must continue.
     pub may_refuse_writes: bool,
 }
 
 impl Quorum {
-    /// Whether each record is intact on a majority of each configuration.
-    fn holds(&self, lost: &Nodes) -> bool {
+    /// Returns whether each record is intact on a majority of each configuration, without the
+    /// `lost` nodes.
+    fn holds/*>has_majority_for_each_record*/(&self, lost: &Nodes) -> bool {
         self.has_majority(lost)
             && self
                 .rotten
                 .values()
-                .all(|rotten| self.has_majority(&(lost | rotten)))
+                .all(|corrupt| self.has_majority(&(lost | corrupt)))
     }
 
+    /// Returns whether each configuration has a majority of intact replicas, without the `lost`
+    /// nodes. Ignores flipped bits in records.
     fn has_majority(&self, lost: &Nodes) -> bool {
         let is_intact = |node: &&NodeId| {
             [lost, &self.corrupt, &self.unflushed]
                 .iter()
-                .all(|all| !all.contains(node))
+                .all(|nodes| !nodes.contains(node))
         };
         self.configurations
             .iter()
             .all(|voters| 2 * voters.iter().filter(is_intact).count() > voters.len())
     }
 
-    pub(super) fn is_damaged(&self) -> bool {
+    /// Returns whether any replica has a deleted file or a flipped bit.
+    pub(super) fn is_damaged/*>has_corruption*/(&self) -> bool {
         !self.corrupt.is_empty() || self.rotten.values().any(|nodes| !nodes.is_empty())
     }
 }
 
-/// Where a partition is, by the latest metadata.
+/// The nodes to which the latest metadata assigns a partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Assignment {
+pub(super) struct Assignment/*>ReplicaNodes*/ {
+    /// The nodes of the current replicas.
     pub replicas: Nodes,
+    /// The nodes that the partition moves to. Equal to `replicas` without a move.
     pub target: Nodes,
-    /// All that may have a replica.
+    /// All nodes that may have a replica.
     pub members: Nodes,
 }
 
@@ -145,50 +173,65 @@ impl fmt::Display for Assignment {
     }
 }
 
+/// The ledger's entry for a topic's only partition: its replicas, their damage, and the permitted
+/// deletions.
 #[derive(Clone, Debug)]
-pub(super) struct Partition {
+pub(super) struct Partition/*>TrackedPartition*/ {
     pub key: PartitionKey,
     pub assignment: Assignment,
     pub quorum: Quorum,
+    /// The window in which retention may delete records.
     pub retention: Permit,
+    /// The window in which compaction may remove superseded records.
     pub compaction: Permit,
-    /// DeleteRecords was asked for the offsets below.
-    pub trimmed: Offset,
-    /// An operator has named these nodes as lost. They may be alive, and what they acknowledge counts for nothing.
-    pub given_up: Nodes,
-    /// The file of their newest segment was deleted while they ran. They may go on writing to it, and nobody can read that.
-    /// Each with the life of that process.
-    pub unlinked: BTreeMap<NodeId, u64>,
+    /// The highest offset of any DeleteRecords request. Records below it may be deleted.
+    pub trimmed/*>trimmed_before*/: Offset,
+    /// The nodes that the operator has declared lost. They may be alive, but their acknowledgements
+    /// don't count.
+    pub given_up/*>declared_lost*/: Nodes,
+    /// The nodes whose newest segment was deleted while they ran, each with the number of that
+    /// process. The process may keep writing to the unlinked file, which can't be read.
+    pub unlinked/*>unlinked_writers*/: BTreeMap<NodeId, u64>,
 }
 
+/// All records that clients have sent, and the faults and commands that decide what corelog still
+/// owes for them.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct Ledger/*>ClaimLedger*/ {
+    /// All records that were sent, indexed by [`RecordId`].
     pub records: Vec<Record>,
-    /// In the order of [`Topic::ALL`]; empty until the topics are made.
+    /// The partition of each topic, in the order of [`Topic::ALL`]. Empty until the topics are
+    /// created.
     pub partitions: Vec<Partition>,
+    /// The damage to the metadata's Raft group.
     pub metadata: Quorum,
+    /// The voters and learners in the latest metadata.
     pub members: Nodes,
-    /// They have lost their state since all was well.
-    pub wounded: Nodes,
-    /// Restored single nodes that no peer has dialled yet. What they acknowledge only has to stay on their disks.
-    pub forks: Nodes,
-    /// A machine that nobody can start. Its disk is intact.
-    pub dead: Option<NodeId>,
-    /// Health has asked to finalize an upgrade, and the operator has not done it.
-    pub unfinalized: Permit,
-    /// [`Topic::Renewed`] was not made again yet.
-    is_deleted: bool,
-    /// It was deleted at some time.
-    was_deleted: bool,
-    /// Its deletion may happen at any time, or may have been undone.
-    pub is_deletion_open: bool,
-    /// A transaction may hang, until somebody aborts it.
-    has_lost_transactions: bool,
+    /// The nodes that have lost their state since the cluster was last healthy.
+    pub wounded/*>lost_state*/: Nodes,
+    /// The restored single nodes that no peer has connected to yet. Records that they acknowledge
+    /// only have to stay on their disks.
+    pub forks/*>forked_nodes*/: Nodes,
+    /// The node that can't be started, if any. Its disk is intact.
+    pub dead/*>dead_node*/: Option<NodeId>,
+    /// The window in which the operator ignored health's advice to finalize an upgrade. Each node's
+    /// own retention may delete records then.
+    pub unfinalized/*>unfinalized_upgrade*/: Permit,
+    /// Whether [`Topic::Renewed`] is deleted and not yet created again.
+    is_deleted/*>is_renewed_deleted*/: bool,
+    /// Whether the deletion of [`Topic::Renewed`] was ever requested.
+    was_deleted/*>was_renewed_deleted*/: bool,
+    /// Whether a deletion of [`Topic::Renewed`] may still take effect at any time, or may have been
+    /// undone.
+    pub is_deletion_open/*>is_deletion_in_doubt*/: bool,
+    /// Whether a lost quorum may have left a transaction open until it is aborted by hand.
+    has_lost_transactions/*>may_transactions_hang*/: bool,
 }
 
 impl Ledger {
-    pub(super) fn add(&mut self, topic: Topic, key: PartitionKey) {
-        // Only the last topic is made again.
+    /// Starts tracking a topic that was just created, or created again.
+    pub(super) fn add/*>add_topic*/(&mut self, topic: Topic, key: PartitionKey) {
+        // Only the last topic is ever created again, so this drops no other entry.
         self.partitions.truncate(topic as usize);
         self.partitions.push(Partition {
             key,
@@ -206,11 +249,13 @@ impl Ledger {
         self.is_deleted = false;
     }
 
-    pub(super) fn of(&mut self, topic: Topic) -> &mut Partition {
+    /// Returns the entry of a topic's only partition.
+    pub(super) fn of/*>partition_mut*/(&mut self, topic: Topic) -> &mut Partition {
         &mut self.partitions[topic as usize]
     }
 
-    pub(super) fn send(&mut self, mut record: Record) -> RecordId {
+    /// Enters a record that is about to be sent, and returns its id.
+    pub(super) fn send/*>add_record*/(&mut self, mut record: Record) -> RecordId {
         if self.may_be_deleted(record.about) {
             record.claim = Claim::Nothing;
         }
@@ -218,18 +263,21 @@ impl Ledger {
         (self.records.len() - 1) as RecordId
     }
 
-    pub(super) fn acknowledge(&mut self, id: RecordId, offset: Offset, by: NodeId) {
+    /// Notes that `leader` has acknowledged a record at `offset`. The record is owed from now on,
+    /// unless it was released, the leader was declared lost, or most replicas write to unlinked
+    /// files.
+    pub(super) fn acknowledge(&mut self, id: RecordId, offset: Offset, leader: NodeId) {
         let record = &mut self.records[id as usize];
         record.offset = Some(offset);
         let partition = &self.partitions[record.topic as usize];
         let replicas = &partition.assignment.replicas;
-        let is_in_vain = 2 * replicas
+        let is_majority_unlinked = 2 * replicas
             .iter()
             .filter(|node| partition.unlinked.contains_key(node))
             .count()
             > replicas.len();
-        if record.claim == Claim::Unanswered && !partition.given_up.contains(&by) && !is_in_vain {
-            record.claim = if self.forks.contains(&by) {
+        if record.claim == Claim::Unanswered && !partition.given_up.contains(&leader) && !is_majority_unlinked {
+            record.claim = if self.forks.contains(&leader) {
                 Claim::Kept
             } else {
                 Claim::Served
@@ -237,43 +285,47 @@ impl Ledger {
         }
     }
 
-    /// The claim that is left after all permits.
-    pub(super) fn claim(&self, id: RecordId) -> Claim {
+    /// Returns what is owed for a record, given the deletions that settings and commands permit.
+    /// Nothing is owed for an unacknowledged record.
+    pub(super) fn claim/*>effective_claim*/(&self, id: RecordId) -> Claim {
         let record = &self.records[id as usize];
         let partition = &self.partitions[record.topic as usize];
         let is_unprotected = !matches!(
             record.topic,
             Topic::Kept | Topic::Compacted | Topic::Written | Topic::Renewed
         );
-        let may_go = partition.retention.covers(record)
+        let may_be_removed = partition.retention.covers(record)
             || self.may_be_deleted(record.about)
             || is_unprotected && self.unfinalized.covers(record)
             || record.is_superseded && partition.compaction.covers(record)
             || record
                 .offset
                 .is_none_or(|offset| offset < partition.trimmed);
-        if may_go { Claim::Nothing } else { record.claim }
+        if may_be_removed { Claim::Nothing } else { record.claim }
     }
 
-    /// The records of a topic that have at least this claim.
-    pub(super) fn owed(&self, topic: Topic, least: Claim) -> Vec<RecordId> {
-        let all = (0..).zip(&self.records);
-        let owed = all.filter(|(id, record)| record.topic == topic && self.claim(*id) >= least);
+    /// Returns the records of a topic whose effective claim is at least `claim_min`.
+    pub(super) fn owed/*>owed_records*/(&self, topic: Topic, claim_min: Claim) -> Vec<RecordId> {
+        let records = (0..).zip(&self.records);
+        let owed = records.filter(|(id, record)| record.topic == topic && self.claim(*id) >= claim_min);
         owed.map(|(id, _)| id).collect()
     }
 
-    pub(super) fn weaken(&mut self, id: RecordId, claim: Claim) {
+    /// Lowers a record's claim to `claim`, unless it is weaker already.
+    pub(super) fn weaken/*>weaken_claim*/(&mut self, id: RecordId, claim: Claim) {
         let record = &mut self.records[id as usize];
         record.claim = record.claim.min(claim);
     }
 
-    /// Nothing is owed for the records that match.
-    pub(super) fn release(&mut self, matches: impl Fn(&Record) -> bool) {
+    /// Drops the claims of all records that match, so that nothing is owed for them.
+    pub(super) fn release/*>release_claims*/(&mut self, matches: impl Fn(&Record) -> bool) {
         let records = self.records.iter_mut().filter(|record| matches(record));
         records.for_each(|record| record.claim = Claim::Nothing);
     }
 
-    pub(super) fn assign(&mut self, topic: Topic, assignment: Assignment) {
+    /// Updates the nodes of a topic's partition. A change of its replicas ends the claims that last
+    /// only until a move.
+    pub(super) fn assign/*>set_assignment*/(&mut self, topic: Topic, assignment: Assignment) {
         if self.of(topic).assignment.replicas != assignment.replicas {
             self.release(|record| record.topic == topic && record.claim == Claim::UntilMoved);
         }
@@ -284,17 +336,20 @@ impl Ledger {
         partition.assignment = assignment;
     }
 
-    fn quorums(&mut self) -> impl Iterator<Item = &mut Quorum> {
+    /// Returns the damage entries of all partitions and of the metadata.
+    fn quorums/*>quorums_mut*/(&mut self) -> impl Iterator<Item = &mut Quorum> {
         let partitions = self.partitions.iter_mut();
         let quorums = partitions.map(|partition| &mut partition.quorum);
         quorums.chain([&mut self.metadata])
     }
 
-    pub(super) fn judge_quorums(&mut self) {
-        let wounded = self.wounded.clone();
+    /// Marks each Raft group that lacks an intact majority now, and excuses the losses that may
+    /// follow.
+    pub(super) fn judge_quorums/*>note_lost_quorums*/(&mut self) {
+        let lost = self.wounded.clone();
         for quorum in self.quorums() {
-            quorum.may_wait |= !quorum.holds(&wounded);
-            quorum.may_refuse_writes |= !quorum.has_majority(&wounded);
+            quorum.may_wait |= !quorum.holds(&lost);
+            quorum.may_refuse_writes |= !quorum.has_majority(&lost);
         }
         self.has_lost_transactions |= self.metadata.may_wait
             || self.of(Topic::Kept).quorum.may_wait
@@ -305,15 +360,18 @@ impl Ledger {
         }
     }
 
-    pub(super) fn does_without(&self, topic: Topic, dead: NodeId) -> bool {
+    /// Returns whether both the topic's partition and the metadata have an intact quorum without
+    /// the `dead` node.
+    pub(super) fn does_without/*>has_quorum_without*/(&self, topic: Topic, dead: NodeId) -> bool {
         let lost = &self.wounded | &Nodes::from([dead]);
         [&self.metadata, &self.partitions[topic as usize].quorum]
             .iter()
             .all(|quorum| !quorum.may_wait && quorum.holds(&lost))
     }
 
-    /// Those of these records that a reader of committed records must get.
-    pub(super) fn committed(&self, ids: &[RecordId]) -> Vec<RecordId> {
+    /// Returns the transactional records among `ids` that a `read_committed` consumer must receive.
+    /// There are none if a transaction may hang.
+    pub(super) fn committed/*>filter_committed*/(&self, ids: &[RecordId]) -> Vec<RecordId> {
         let may_hang = self.has_lost_transactions
             || self
                 .dead
@@ -324,12 +382,14 @@ impl Ledger {
             .collect()
     }
 
-    pub(super) fn lose_power(&mut self, node: NodeId) {
+    /// Notes that a node loses power, and with it perhaps unflushed records of [`Topic::Written`].
+    pub(super) fn lose_power/*>note_power_loss*/(&mut self, node: NodeId) {
         self.of(Topic::Written).quorum.unflushed.insert(node);
         self.judge_quorums();
     }
 
-    pub(super) fn rot(&mut self, id: RecordId, node: NodeId) {
+    /// Notes that a flipped bit has corrupted a record on one node.
+    pub(super) fn rot/*>note_corrupt_record*/(&mut self, id: RecordId, node: NodeId) {
         let topic = self.records[id as usize].topic;
         self.of(topic)
             .quorum
@@ -339,19 +399,22 @@ impl Ledger {
             .insert(node);
     }
 
-    /// The operator asks to delete [`Topic::Renewed`].
-    pub(super) fn delete(&mut self) {
-        (self.is_deleted, self.was_deleted) = (true, true);
+    /// Notes that the operator requests the deletion of [`Topic::Renewed`], and releases its
+    /// records and committed offsets.
+    pub(super) fn delete/*>note_topic_deletion*/(&mut self) {
+        self.is_deleted = true;
+        self.was_deleted = true;
         self.is_deletion_open |= !self.forks.is_empty();
         self.release(|record| record.about == Topic::Renewed);
     }
 
+    /// Returns whether a topic is deleted, or has a deletion whose outcome is unknown.
     pub(super) fn may_be_deleted(&self, topic: Topic) -> bool {
         topic == Topic::Renewed && (self.is_deleted || self.is_deletion_open)
     }
 
-    /// Whether the nemesis has deleted or changed a file that this node has now.
-    pub(super) fn is_damaged(&mut self, node: NodeId) -> bool {
+    /// Returns whether the nemesis has deleted or changed a file on the node's current disk.
+    pub(super) fn is_damaged/*>has_corrupt_files*/(&mut self, node: NodeId) -> bool {
         self.quorums().any(|quorum| {
             quorum
                 .rotten
@@ -361,14 +424,14 @@ impl Ledger {
         })
     }
 
-    /// A node has lost its state.
-    pub(super) fn wound(&mut self, node: NodeId) {
+    /// Notes that a node has lost its state to an empty disk or a restored backup.
+    pub(super) fn wound/*>note_lost_state*/(&mut self, node: NodeId) {
         self.wounded.insert(node);
         self.judge_quorums();
     }
 
-    /// A node has none of its former files.
-    pub(super) fn forget_disk(&mut self, node: NodeId) {
+    /// Clears a node's corruption from the ledger, because it has none of its former files.
+    pub(super) fn forget_disk/*>clear_corruption*/(&mut self, node: NodeId) {
         for quorum in self.quorums() {
             for nodes in quorum.rotten.values_mut().chain([&mut quorum.corrupt]) {
                 nodes.remove(&node);
@@ -376,35 +439,42 @@ impl Ledger {
         }
     }
 
-    /// Each replica is in sync and nothing moves, so earlier losses don't count any more.
-    pub(super) fn all_is_well(&mut self) {
+    /// Notes that each replica is in sync and no partition moves, so earlier losses no longer count
+    /// against any quorum.
+    pub(super) fn all_is_well/*>note_healthy*/(&mut self) {
         self.wounded.clear();
         for quorum in self.quorums() {
             quorum.configurations.clear();
             quorum.unflushed.clear();
-            (quorum.may_wait, quorum.may_refuse_writes) = (false, false);
+            quorum.may_wait = false;
+            quorum.may_refuse_writes = false;
         }
         for partition in &mut self.partitions {
             partition.given_up.clear();
         }
     }
 
-    /// The metadata may have gone back to an earlier state, and with it to any setting that it ever had.
-    pub(super) fn reopen_permits(&mut self) {
+    /// Permits again each deletion that the operator's commands have ever permitted. The metadata
+    /// may have returned to an earlier state, and so to any earlier setting.
+    pub(super) fn reopen_permits/*>reopen_deletion_windows*/(&mut self) {
         self.is_deletion_open |= self.was_deleted;
         let altered = &mut self.partitions[Topic::Altered as usize];
-        for permit in [
+        for window in [
             &mut altered.retention,
             &mut altered.compaction,
             &mut self.unfinalized,
         ] {
-            if *permit != Permit::Never {
-                *permit = Permit::Open;
+            if *window != Permit::Never {
+                *window = Permit::Open;
             }
         }
     }
 
-    /// Says which of the records that were `owed` before a read are owed still, and missing in it.
+    /// Checks that a read has each record at its offset that was `owed` before the read and is
+    /// still owed.
+    ///
+    /// # Errors
+    /// If records are missing. The text describes them.
     pub(super) fn check_read(
         &self,
         owed: &[RecordId],
@@ -412,8 +482,8 @@ impl Ledger {
     ) -> Result<(), String> {
         let is_missing = |id: &RecordId| {
             let offset = self.records[*id as usize].offset;
-            let is_there = offset.and_then(|offset| read.get(&offset)) == Some(id);
-            !is_there && self.claim(*id) >= Claim::UntilMoved
+            let is_present = offset.and_then(|offset| read.get(&offset)) == Some(id);
+            !is_present && self.claim(*id) >= Claim::UntilMoved
         };
         match &Vec::from_iter(owed.iter().copied().filter(is_missing))[..] {
             [] => Ok(()),
@@ -421,8 +491,8 @@ impl Ledger {
         }
     }
 
-    /// "3 records of kept at offsets 7 to 12".
-    pub(super) fn describe(&self, ids: &[RecordId]) -> String {
+    /// Describes records of one topic for a message, as in "3 records of kept at offsets 7 to 12".
+    pub(super) fn describe/*>describe_records*/(&self, ids: &[RecordId]) -> String {
         let records = || ids.iter().map(|id| &self.records[*id as usize]);
         let offsets = || records().filter_map(|record| Some(record.offset?.0));
         let topic = records().next().map(|record| {

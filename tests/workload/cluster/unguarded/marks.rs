@@ -1,7 +1,8 @@
 //! Finds records in the bytes of a disk.
 //!
-//! The value of each record has a *mark* with the record's number. The mark stands there twice, so that one of both
-//! lies within a page, and within one file where a segment continues in its map.
+//! The value of each record begins with a *mark* that has the record's id. The mark is written
+//! twice, so one copy stays complete where the value crosses a page boundary, or where a segment
+//! continues in its map.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,36 +13,45 @@ use corelog_simkafka::SimNode;
 
 use crate::placement::DIR;
 
-const MAGIC: &str = "~owd";
+/// The text with which each mark begins.
+const MAGIC/*>MARK_PREFIX*/: &str = "~owd";
+/// The number of decimal digits of the id in a mark, and of the check number after it.
 const DIGITS: usize = 6;
+/// The sum of a mark's id and its check number. A corrupt mark has another sum.
+const CHECK_TOTAL: RecordId = 999_999;
 
-/// Records are numbered in the order in which they were sent.
+/// The number of a record, in the order in which records were sent.
 pub(super) type RecordId = u32;
-pub(super) type Marks = BTreeSet<RecordId>;
+/// A set of records, such as those whose marks are in a file.
+pub(super) type Marks/*>RecordIds*/ = BTreeSet<RecordId>;
 
-/// It is text, so that it can also name a group.
-pub(super) fn mark(record: RecordId) -> String {
-    format!("{MAGIC}{record:0DIGITS$}{:0DIGITS$}", 999_999 - record).repeat(2)
+/// Returns both copies of a record's mark. The mark is text, so it can also serve as a group's
+/// name.
+pub(super) fn mark/*>format_mark*/(record: RecordId) -> String {
+    format!("{MAGIC}{record:0DIGITS$}{:0DIGITS$}", CHECK_TOTAL - record).repeat(2)
 }
 
-pub(super) fn value(record: RecordId, padding_bytes: usize) -> Vec<u8> {
+/// Returns a record's value: its mark, followed by padding.
+pub(super) fn value/*>marked_value*/(record: RecordId, padding_bytes: usize) -> Vec<u8> {
     let mut value = mark(record).into_bytes();
     value.resize(value.len() + padding_bytes, b'.');
     value
 }
 
-pub(super) fn in_bytes(bytes: &[u8]) -> impl Iterator<Item = RecordId> {
-    let number = |digits: &[u8]| str::from_utf8(digits).ok()?.parse::<RecordId>().ok();
-    memchr::memchr_iter(b'~', bytes).filter_map(move |at| {
-        let digits = bytes[at..]
+/// Returns the record id of each valid mark in `bytes`. An id may occur more than once.
+pub(super) fn in_bytes/*>find_in_bytes*/(bytes: &[u8]) -> impl Iterator<Item = RecordId> {
+    let parse = |digits: &[u8]| str::from_utf8(digits).ok()?.parse::<RecordId>().ok();
+    memchr::memchr_iter(b'~', bytes).filter_map(move |position| {
+        let digits = bytes[position..]
             .strip_prefix(MAGIC.as_bytes())?
             .get(..2 * DIGITS)?;
-        let record = number(&digits[..DIGITS])?;
-        (record + number(&digits[DIGITS..])? == 999_999).then_some(record)
+        let record = parse(&digits[..DIGITS])?;
+        (record + parse(&digits[DIGITS..])? == CHECK_TOTAL).then_some(record)
     })
 }
 
-pub(super) fn in_file(file: &StoredFile) -> Marks {
+/// Returns the records whose marks are in a file.
+pub(super) fn in_file/*>find_in_file*/(file: &StoredFile) -> Marks {
     let mut marks = Marks::new();
     for page in file.pages() {
         marks.extend(in_bytes(&page[..]));
@@ -49,18 +59,22 @@ pub(super) fn in_file(file: &StoredFile) -> Marks {
     marks
 }
 
-pub(super) fn topic_folder(topic: TopicId) -> PathBuf {
+/// Returns the path of a topic's directory on a node's disk.
+pub(super) fn topic_folder/*>topic_dir*/(topic: TopicId) -> PathBuf {
     Path::new(DIR).join("topics").join(topic.to_string())
 }
 
-/// The files of a topic, also those of logs that were set aside.
-pub(super) fn files_of(host: &Host, topic: TopicId) -> Vec<StoredFile> {
+/// Returns the files of a topic on a host, including those of logs that were set aside.
+pub(super) fn files_of/*>topic_files*/(host: &Host, topic: TopicId) -> Vec<StoredFile> {
     host.disk(|disk| disk.stored_below(&topic_folder(topic)))
 }
 
-/// The records that a start would find in the journals. Their files also have the bytes of frames that were released,
-/// so a copy of the disk is scanned, in a simulation of its own. That has the run's `seed`, because a panic prints the latest.
-pub(super) fn in_journals(node: &SimNode, seed: u64) -> Marks {
+/// Returns the records that the node would recover from its journals at a start.
+///
+/// Journal files also contain released frames, so this runs the log's scan on a copy of the disk,
+/// in a separate simulation. That simulation gets the run's `seed`, because a panic prints the seed
+/// of the latest one.
+pub(super) fn in_journals/*>find_in_journals*/(node: &SimNode, seed: u64) -> Marks {
     let journals = node.journals();
     let snapshot = node.host.disk(|disk| disk.snapshot());
     let sim = Sim::new(seed, Options::default());
@@ -89,9 +103,9 @@ mod tests {
     fn a_record_is_found_wherever_its_value_is_cut() {
         let value = value(77, 5);
         for cut in 0..value.len() {
-            let (before, behind) = value.split_at(cut);
-            let found: Marks = in_bytes(before).chain(in_bytes(behind)).collect();
-            assert_eq!(found, Marks::from([77]), "cut at {cut}");
+            let (before, after) = value.split_at(cut);
+            let ids: Marks = in_bytes(before).chain(in_bytes(after)).collect();
+            assert_eq!(ids, Marks::from([77]), "cut at {cut}");
         }
     }
 }

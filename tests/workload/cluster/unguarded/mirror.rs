@@ -1,6 +1,8 @@
-//! The workload `mirror`: two feeders, a local producer and changes of the role race for one topic.
+//! The workload `mirror`: two feeders, a local producer and role changes race for one topic. A
+//! *feeder* is a model of the process `corelog mirror run`.
 //!
-//! Its property is that of [`mirror_history`](super::mirror_history). Besides, a promotion leaves no transaction open.
+//! The main property is stated in [`mirror_history`](super::mirror_history). In addition, a
+//! promotion leaves no transaction open.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,63 +21,78 @@ use super::{client, mirror_feeder};
 use crate::cluster::node::{Handle, Node};
 use crate::cluster::operator;
 
+/// Whether the simulated mirror processes check that the source's log has not diverged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Feeders {
-    Careful,
-    /// A bug on purpose: they never compare the last batch.
-    Careless,
+pub enum Feeders/*>FeederMode*/ {
+    /// Feeders compare the last mirrored batch with the source's, and stop if they differ.
+    Careful/*>StopOnDivergence*/,
+    /// A planted bug: feeders keep copying after the source has truncated its log.
+    Careless/*>IgnoreDivergence*/,
 }
 
-/// What the mirror of a seed went through.
+/// Counts what happened to the mirrored topic during one seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Mirrored {
-    /// Acknowledged ones.
+pub struct Mirrored/*>MirrorCounts*/ {
+    /// The number of acknowledged filler batches, which cover gaps in the source's offsets.
     pub fillers: u64,
-    /// Times that a feeder has found another history.
+    /// How often a feeder stopped because the source's log had diverged.
     pub stops: u64,
+    /// How often mirroring began on a partition that already had records.
     pub failbacks: u64,
-    /// Acknowledged local batches with the id and the sequence of a copied one.
+    /// The number of acknowledged local batches with the producer id and sequence of a mirrored
+    /// batch.
     pub reused_ids: u64,
-    /// Records of the source that the checker has seen in replicas.
+    /// The number of the source's records that the checker has read from replicas.
     pub checked_records: u64,
 }
 
+/// The state that the actors of the workload `mirror` share.
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct State/*>MirrorWorkloadState*/ {
+    /// The model of the source partition for each period of mirroring.
     pub sources: BTreeMap<Period, Source>,
     pub histories: Histories,
-    /// Of idempotent batches that were copied, the latest last.
-    pub copied_ids: Vec<ProducerId>,
-    reused_ids: BTreeSet<ProducerId>,
+    /// The producer ids of the idempotent batches that were mirrored, the latest last.
+    pub copied_ids/*>mirrored_producer_ids*/: Vec<ProducerId>,
+    /// The mirrored producer ids that the local producer has used. It uses each only once.
+    reused_ids/*>reused_producer_ids*/: BTreeSet<ProducerId>,
     pub counts: Mirrored,
 }
 
-/// Clones share everything.
+/// Runs and checks the mirrored topic of a run. Clones share the state.
 #[derive(Clone)]
-pub(super) struct Mirror {
+pub(super) struct Mirror/*>MirrorWorkload*/ {
     pub topic: Topic,
-    pub feeders: Feeders,
-    /// If they are equal, only offsets and generations keep the feeders apart.
-    holders: [u64; 2],
+    pub feeders/*>feeder_mode*/: Feeders,
+    /// The ids under which the two feeders hold the partition. If they are equal, only offsets and
+    /// generations keep the feeders apart.
+    holders/*>holder_ids*/: [u64; 2],
     pub state: Shared<State>,
 }
 
+/// One of the concurrent tasks that act on the mirrored topic.
 #[derive(Clone, Copy)]
-enum Actor {
+enum Actor/*>MirrorActor*/ {
+    /// Copies batches from the source, under this holder id.
     Feeder(u64),
+    /// Tries to write local records.
     Producer,
+    /// Changes the topic's role.
     Operator,
+    /// Reads and checks a random node's replica.
     Reader,
 }
 
 impl Mirror {
-    pub(super) const SOURCE: TopicId = TopicId([7; 16]);
+    /// The id of the topic in the modelled source cluster.
+    pub(super) const SOURCE/*>SOURCE_TOPIC_ID*/: TopicId = TopicId([7; 16]);
 
-    pub(super) fn draw(scene: &Scene, feeders: Feeders) -> Self {
+    /// Creates the workload, with a random choice of its topic and holder ids.
+    pub(super) fn draw/*>random*/(scenario: &Scene, feeder_mode: Feeders) -> Self {
         Self {
-            topic: scene.one_of([Topic::Altered, Topic::Compacted]),
-            feeders,
-            holders: [1, 1 + scene.below(2)],
+            topic: scenario.one_of([Topic::Altered, Topic::Compacted]),
+            feeders: feeder_mode,
+            holders: [1, 1 + scenario.below(2)],
             state: Shared::new(State::default()),
         }
     }
@@ -84,119 +101,128 @@ impl Mirror {
         self.state.with(|state| state.counts)
     }
 
-    pub(super) fn spawn(&self, scene: &Scene, is_ending: &Shared<bool>) {
-        scene.tell(format!("{:?} is a mirror", self.topic));
+    /// Spawns one task per actor. Each acts after random pauses until `is_ending` is set.
+    pub(super) fn spawn/*>spawn_actors*/(&self, scenario: &Scene, is_ending: &Shared<bool>) {
+        scenario.tell(format!("{:?} is a mirror", self.topic));
         let [first, second] = self.holders.map(Actor::Feeder);
         let actors = [
             (first, 400),
             (second, 400),
             (Actor::Producer, 400),
-            (Actor::Operator, scene.one_of([1000, 5000, 15_000])),
+            (Actor::Operator, scenario.one_of([1000, 5000, 15_000])),
             (Actor::Reader, 4000),
         ];
         for (actor, pause_ms_max) in actors {
             let mirror = self.clone();
-            let scene = scene.clone();
+            let scenario = scenario.clone();
             let is_ending = is_ending.clone();
-            scene.rt.clone().spawn(async move {
+            scenario.rt.clone().spawn(async move {
                 loop {
-                    scene.sleep_ms(scene.below(pause_ms_max)).await;
+                    scenario.sleep_ms(scenario.below(pause_ms_max)).await;
                     if is_ending.with(|is_ending| *is_ending) {
                         return;
                     }
-                    mirror.act(&scene, actor).await;
+                    mirror.act(&scenario, actor).await;
                 }
             });
         }
     }
 
-    async fn act(&self, scene: &Scene, actor: Actor) {
+    /// Performs one action of an actor.
+    async fn act(&self, scenario: &Scene, actor: Actor) {
         match actor {
-            Actor::Feeder(holder) => _ = mirror_feeder::feed(scene, self, holder).await,
-            Actor::Producer => _ = self.produce(scene).await,
+            Actor::Feeder(holder) => _ = mirror_feeder::feed(scenario, self, holder).await,
+            Actor::Producer => _ = self.produce(scenario).await,
             Actor::Operator => {
-                // Nothing waits for the partition, so its leader may miss a generation.
+                // The operator doesn't wait for the partition, so its leader may miss a generation.
                 let roles: [&[Role]; 4] = [
                     &[Role::Writable],
                     &[Role::Writable],
                     &[Role::Fenced, Role::Mirror],
                     &[Role::Writable, Role::Fenced, Role::Mirror],
                 ];
-                for role in scene.one_of(roles) {
-                    operator::run(scene, Command::SetRole(*role)).await;
-                    scene.rt.sleep(scene.any_time(1000)).await;
+                for role in scenario.one_of(roles) {
+                    operator::run(scenario, Command::SetRole(*role)).await;
+                    scenario.rt.sleep(scenario.any_time(1000)).await;
                 }
             }
             Actor::Reader => {
-                let node = scene.any_node();
-                if let Ok(read) = client::read(scene, node, self.topic, Isolation::Committed).await
+                let node = scenario.any_node();
+                if let Ok(read) = client::read(scenario, node, self.topic, Isolation::Committed).await
                 {
-                    self.check(scene, node, &read).await;
+                    self.check(scenario, node, &read).await;
                 }
             }
         }
     }
 
-    /// In whichever role it is. The operator promotes a partition that is fenced or has stopped.
-    pub(super) async fn takes_records(&self, scene: &Scene) -> bool {
-        let Some((_, standing)) = self.standing(scene).await else {
+    /// Tries to append records in the partition's current role, and returns whether they are
+    /// acknowledged. The operator promotes a partition that is fenced or whose feeders have
+    /// stopped.
+    pub(super) async fn takes_records/*>try_write*/(&self, scenario: &Scene) -> bool {
+        let Some((_, status)) = self.standing(scenario).await else {
             return false;
         };
-        if standing.role != Role::Writable {
+        if status.role != Role::Writable {
             for holder in self.holders {
-                if mirror_feeder::feed(scene, self, holder).await {
+                if mirror_feeder::feed(scenario, self, holder).await {
                     return true;
                 }
             }
-            operator::run(scene, Command::SetRole(Role::Writable)).await;
-            scene.sleep_ms(1000).await;
+            operator::run(scenario, Command::SetRole(Role::Writable)).await;
+            scenario.sleep_ms(1000).await;
         }
-        self.produce(scene).await
+        self.produce(scenario).await
     }
 
-    /// A partition that still knew the source's producers would acknowledge this batch as a duplicate, and drop it.
-    async fn produce(&self, scene: &Scene) -> bool {
+    /// Sends one local batch, and returns whether it is acknowledged.
+    ///
+    /// Some batches reuse the id and sequence of a mirrored producer. A partition that kept the
+    /// source's producer state would acknowledge such a batch as a duplicate, and drop it.
+    async fn produce/*>produce_locally*/(&self, scenario: &Scene) -> bool {
         let id = self.state.with(|state| {
-            let id = scene.chance(300).then(|| state.copied_ids.pop()).flatten();
+            let id = scenario.chance(300).then(|| state.copied_ids.pop()).flatten();
             id.filter(|id| state.reused_ids.insert(*id))
         });
         let producer = id.map_or(ProducerState::NONE, first_of);
-        let is_taken = client::send_as(scene, self.topic, producer, 200).await;
+        let is_acknowledged = client::send_as(scenario, self.topic, producer, 200).await;
         self.state
-            .with(|state| state.counts.reused_ids += u64::from(is_taken && id.is_some()));
-        is_taken
+            .with(|state| state.counts.reused_ids += u64::from(is_acknowledged && id.is_some()));
+        is_acknowledged
     }
 
-    /// With the leader that says so.
-    pub(super) async fn standing(&self, scene: &Scene) -> Option<(Node, MirrorStanding)> {
-        let leader = scene.leader(self.topic)?;
-        let key = scene.key(self.topic);
-        let ask =
+    /// Returns the partition's leader and the mirror status that it reports. Fails the seed if a
+    /// promotion has left a transaction open.
+    pub(super) async fn standing/*>query_status*/(&self, scenario: &Scene) -> Option<(Node, MirrorStanding)> {
+        let leader = scenario.leader(self.topic)?;
+        let key = scenario.key(self.topic);
+        let query =
             |broker: Handle| async move { broker.mirror_standings(vec![key]).await.pop()?.ok() };
-        let standing = leader.call(&scene.rt, PATIENCE, ask).await??;
-        // No local producer has transactions.
-        let is_open = standing.role == Role::Writable && standing.last_stable < standing.end;
-        if is_open && !scene.ledger.with(|ledger| ledger.is_damaged(leader.id)) {
-            scene.fail(format!(
+        let status = leader.call(&scenario.rt, PATIENCE, query).await??;
+        // The local producer uses no transactions, so an open one must be the source's.
+        let is_open = status.role == Role::Writable && status.last_stable < status.end;
+        if is_open && !scenario.ledger.with(|ledger| ledger.is_damaged(leader.id)) {
+            scenario.fail(format!(
                 "hanging: a promotion has left offset {} open",
-                standing.last_stable
+                status.last_stable
             ));
         }
-        Some((leader, standing))
+        Some((leader, status))
     }
 
-    /// Judges what was just read from a replica.
-    pub(super) async fn check(
+    /// Checks the records that were just read from a node's replica against the source's histories.
+    /// Fails the seed for an anomaly.
+    pub(super) async fn check/*>check_replica*/(
         &self,
-        scene: &Scene,
+        scenario: &Scene,
         node: &Node,
         read: &BTreeMap<Offset, RecordId>,
     ) {
-        let start =
-            match client::fetch(scene, node, self.topic, Isolation::Uncommitted, Offset(0)).await {
+        let log_start =
+            match client::fetch(scenario, node, self.topic, Isolation::Uncommitted, Offset(0)).await {
                 Some(Ok(fetched)) => fetched.log_start,
-                Some(Err(Error::OffsetOutOfRange { start, .. })) => start,
-                // Then nobody knows what was deleted.
+                Some(Err(Error::OffsetOutOfRange { start: log_start, .. })) => log_start,
+                // Without the log start, any missing record may have been deleted.
                 _ => Offset(i64::MAX),
             };
         let checked = self.state.with(|state| {
@@ -204,10 +230,10 @@ impl Mirror {
                 .values()
                 .filter(|id| state.histories.origins.contains_key(*id));
             state.counts.checked_records += copied.count() as u64;
-            state.histories.check(read, start)
+            state.histories.check(read, log_start)
         });
-        if let Err(why) = checked {
-            scene.fail(format!("{why}, on node {}", node.id));
+        if let Err(anomaly) = checked {
+            scenario.fail(format!("{anomaly}, on node {}", node.id));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One round of a mirror process that has just started, by the rules of the real one.
+//! Models one round of a mirror process that has just started, using the rules of the real one.
 
 use std::sync::Weak;
 
@@ -18,41 +18,47 @@ use super::mirror_source::Source;
 use super::scene::{PATIENCE, Scene};
 use crate::cluster::node::{Handle, Node};
 
-/// True if the leader acknowledges batches.
-pub(super) async fn feed(scene: &Scene, mirror: &Mirror, holder: u64) -> bool {
-    let standing = mirror.standing(scene).await;
-    let Some((leader, standing)) = standing.filter(|(_, said)| said.role == Role::Mirror) else {
+/// Runs one round of copying from the source, if the partition has the role of a mirror. Returns
+/// whether the leader acknowledged any batch.
+pub(super) async fn feed/*>feed_once*/(scenario: &Scene, mirror: &Mirror, holder: u64) -> bool {
+    let response = mirror.standing(scenario).await;
+    let Some((leader, status)) = response.filter(|(_, status)| status.role == Role::Mirror) else {
         return false;
     };
     Round {
-        scene,
+        scenario,
         mirror,
         holder,
         leader,
-        standing,
+        standing: status,
     }
     .run()
     .await
     .is_some()
 }
 
-struct Round<'a> {
-    scene: &'a Scene,
+/// One attempt of a feeder to copy batches from the source to the destination's leader.
+struct Round/*>FeederRound*/<'a> {
+    scenario: &'a Scene,
     mirror: &'a Mirror,
-    holder: u64,
+    /// The id under which the feeder holds the partition.
+    holder/*>holder_id*/: u64,
     leader: Node,
-    standing: MirrorStanding,
+    /// The status that the leader reported at the start of the round.
+    standing/*>status*/: MirrorStanding,
 }
 
 impl Round<'_> {
+    /// Acquires the partition, fetches from the source, and appends to the leader. Returns `None`
+    /// unless batches were acknowledged.
     async fn run(&self) -> Option<()> {
-        // Only the holder goes on.
+        // An empty append comes first, so that only the partition's holder continues.
         self.append(&[], None).await?;
         let last = self.last_batch().await?;
         let (bytes, log_start) = self.mirror.state.with(|state| self.fetch(state, last))?;
-        // A late request meets another end, role or generation.
-        let delay_ms_max = self.scene.one_of([10, 10, 3000]);
-        self.scene.rt.sleep(self.scene.any_time(delay_ms_max)).await;
+        // A delayed request may meet another log end, role or generation.
+        let delay_ms_max = self.scenario.one_of([10, 10, 3000]);
+        self.scenario.rt.sleep(self.scenario.any_time(delay_ms_max)).await;
         self.append(&bytes, log_start).await?;
         self.mirror.state.with(|state| {
             for (header, _) in batches(&bytes).flatten() {
@@ -65,15 +71,16 @@ impl Round<'_> {
         (!bytes.is_empty()).then_some(())
     }
 
-    /// The header of the last batch that was copied in this role, if the leader still has it. The outer None is no answer.
-    async fn last_batch(&self) -> Option<Option<BatchHeader>> {
-        let standing = &self.standing;
+    /// Fetches the header of the last batch that was mirrored in this period. Returns `Some(None)`
+    /// if the leader has no such batch, and `None` if the fetch fails.
+    async fn last_batch/*>fetch_last_batch*/(&self) -> Option<Option<BatchHeader>> {
+        let status = &self.standing;
         let topic = self.mirror.topic;
-        let Some(last) = rules::compared_offset(standing) else {
+        let Some(last) = rules::compared_offset(status) else {
             return Some(None);
         };
         let fetching = client::fetch(
-            self.scene,
+            self.scenario,
             &self.leader,
             topic,
             Isolation::Uncommitted,
@@ -82,31 +89,35 @@ impl Round<'_> {
         Some(holding(&fetching.await?.ok()?.batches.concat(), last))
     }
 
-    /// Lets the source go on. Gives the batches and the log start that the rules make of its answer, unless they stop.
-    fn fetch(
+    /// Advances the source by one step, and fetches from it. Returns the batches and the log start
+    /// to send to the destination, or `None` if the mirror's rules stop.
+    ///
+    /// `destination_batch` is the last mirrored batch, which is compared with the source's.
+    fn fetch/*>fetch_from_source*/(
         &self,
         state: &mut State,
-        ours: Option<BatchHeader>,
+        destination_batch: Option<BatchHeader>,
     ) -> Option<(Bytes, Option<Offset>)> {
-        let scene = self.scene;
+        let scenario = self.scenario;
         let end = self.standing.end;
         let period = (self.standing.generation, self.standing.role_offset);
         let source = state.sources.entry(period).or_insert_with(|| {
             state.counts.failbacks += u64::from(period.1 > Offset(0));
-            Source::new(scene, self.mirror.topic, period)
+            Source::new(scenario, self.mirror.topic, period)
         });
-        source.step(scene, &mut state.histories);
+        source.step(scenario, &mut state.histories);
         let has_truncated = source.branch == Branch::Rewritten;
-        if has_truncated && ours.is_none_or(|ours| !source.crcs.contains(&ours.crc)) {
+        // Without an unchanged last batch at the destination, no feeder can detect the truncation.
+        if has_truncated && destination_batch.is_none_or(|destination_batch| !source.crcs.contains(&destination_batch.crc)) {
             state.histories.unverifiable.insert(period);
         }
-        let theirs = holding(&source.fetch(end.plus(-1), 1), end.plus(-1));
-        let both = ours.zip(theirs);
+        let source_batch = holding(&source.fetch(end.plus(-1), 1), end.plus(-1));
+        let both = destination_batch.zip(source_batch);
         let has_diverged =
-            both.is_some_and(|(ours, theirs)| rules::compare(&ours, &theirs).is_err());
+            both.is_some_and(|(destination_batch, source_batch)| rules::compare(&destination_batch, &source_batch).is_err());
         if self.mirror.feeders == Feeders::Careful && (has_diverged || source.end < end) {
             if !has_truncated {
-                scene.fail(format!(
+                scenario.fail(format!(
                     "stopped: at offset {end}, and the source has one history"
                 ));
             }
@@ -114,7 +125,7 @@ impl Round<'_> {
             return None;
         }
         let fetched = RawFetched {
-            batches: source.fetch(end, 1 + scene.below(8) as usize),
+            batches: source.fetch(end, 1 + scenario.below(8) as usize),
             // The model has nothing before this period, but a real source has.
             log_start: if source.start > period.1 {
                 source.start
@@ -135,11 +146,13 @@ impl Round<'_> {
         Some((plan.batches.concat().into(), plan.log_start))
     }
 
+    /// Sends mirrored batches and a log start to the leader, and enters the outcome in the ledger.
+    /// Returns `None` without an acknowledgement.
     async fn append(&self, bytes: &[u8], log_start: Option<Offset>) -> Option<()> {
-        let scene = self.scene;
+        let scenario = self.scenario;
         let holder = self.holder;
         let part = MirrorPart {
-            key: scene.key(self.mirror.topic),
+            key: scenario.key(self.mirror.topic),
             generation: self.standing.generation,
             source: Mirror::SOURCE,
             batches: batches(bytes)
@@ -152,14 +165,14 @@ impl Round<'_> {
             detail: None,
         };
         let ids = Marks::from_iter(marks::in_bytes(bytes));
-        let placed = self.mirror.state.with(|state| {
+        let offsets = self.mirror.state.with(|state| {
             Vec::from_iter(
                 ids.iter()
                     .map(|id| (*id, state.histories.origins[id].offset)),
             )
         });
-        self.each_unanswered(&ids, |record| record.sent = scene.rt.now());
-        let ledger = scene.ledger.clone();
+        self.each_unanswered(&ids, |record| record.sent = scenario.rt.now());
+        let ledger = scenario.ledger.clone();
         let append = move |broker: Handle| async move {
             // Without a connection no feeder keeps the other out, so they race.
             let holder = MirrorHolder {
@@ -168,24 +181,28 @@ impl Round<'_> {
             };
             let submitted = broker.submit_mirror(holder, vec![part], PATIENCE).await;
             broker.finish_mirror(submitted).await.pop()?.ok()?;
-            // The ledger hears it on the broker's core, so that no fault comes in between.
-            for (id, offset) in placed {
+            // Update the ledger on the broker's core, so that no fault can come between the
+            // acknowledgement and its entry.
+            for (id, offset) in offsets {
                 ledger.with(|ledger| ledger.acknowledge(id, offset, broker.node()));
             }
             Some(())
         };
         let appended = self
             .leader
-            .call(&scene.rt, PATIENCE, append)
+            .call(&scenario.rt, PATIENCE, append)
             .await
             .flatten();
-        // These are sent again, and the audit can't tell the bytes of an uncommitted try from those of the next one.
+        // Unacknowledged records are sent again, and the audit can't distinguish the bytes of an
+        // uncommitted attempt from those of the next one.
         self.each_unanswered(&ids, |record| record.claim = Claim::Nothing);
         appended
     }
 
-    fn each_unanswered(&self, ids: &Marks, change: impl Fn(&mut Record)) {
-        self.scene.ledger.with(|ledger| {
+    /// Applies `change` to the ledger's entry of each of these records that is still
+    /// unacknowledged.
+    fn each_unanswered/*>update_unacknowledged*/(&self, ids: &Marks, change: impl Fn(&mut Record)) {
+        self.scenario.ledger.with(|ledger| {
             for id in ids {
                 let record = &mut ledger.records[*id as usize];
                 if record.claim == Claim::Unanswered {
@@ -196,8 +213,8 @@ impl Round<'_> {
     }
 }
 
-/// The header of the first batch, if that has this offset and is no filler.
-fn holding(fetched: &[u8], offset: Offset) -> Option<BatchHeader> {
+/// Returns the header of the first fetched batch, unless it starts after `offset` or is a filler.
+fn holding/*>header_at*/(fetched: &[u8], offset: Offset) -> Option<BatchHeader> {
     let first = BatchHeader::parse(fetched).ok();
     first.filter(|first| first.base_offset <= offset && !first.is_filler())
 }

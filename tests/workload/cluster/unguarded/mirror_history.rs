@@ -1,8 +1,8 @@
-//! The checker of a mirror's replica.
+//! Checks a mirror's replica against the histories of its source.
 //!
-//! Property: for each time as a mirror, the replica has a prefix of one history of the source, at the source's offsets.
-//! Local records stand only between those times, and no record stands twice. The ledger adds that nothing acknowledged
-//! is missing.
+//! Property: for each period of mirroring, the replica has a prefix of one history of the source,
+//! at the source's offsets. Local records occur only between those periods, and no record occurs
+//! twice. The ledger checks separately that no acknowledged record is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,58 +10,70 @@ use corelog_base::Offset;
 
 use super::marks::RecordId;
 
-/// One time as a mirror: its generation, and the offset at which it starts.
-pub(super) type Period = (u32, Offset);
+/// A period in which the partition is a mirror: the generation of its role, and the offset at which
+/// it starts.
+pub(super) type Period/*>MirrorPeriod*/ = (u32, Offset);
 
-/// A source truncates once at most, so it has up to two histories.
+/// The part of the source's history that a record belongs to. A source truncates at most once, so
+/// it has up to two histories.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Branch {
+pub(super) enum Branch/*>HistoryBranch*/ {
+    /// The record precedes any truncation, and so is in both histories.
     Common,
+    /// The truncation removed the record.
     Truncated,
+    /// The record was written after the truncation.
     Rewritten,
 }
 
-/// Where a source has written a record.
+/// The period, offset and branch at which the source wrote a record.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Origin {
+pub(super) struct Origin/*>RecordOrigin*/ {
     pub period: Period,
     pub offset: Offset,
     pub branch: Branch,
     pub may_be_compacted: bool,
 }
 
+/// All records that the source has ever written, against which replicas are checked.
 #[derive(Default)]
-pub(super) struct Histories {
-    /// All other records are local ones.
+pub(super) struct Histories/*>SourceHistories*/ {
+    /// The origin of each record of the source. All other records are local.
     pub origins: BTreeMap<RecordId, Origin>,
-    /// The residual: the source has truncated, and the destination has deleted or compacted the batch that would tell.
-    pub unverifiable: BTreeSet<Period>,
+    /// The periods in which a replica may mix both histories. This is a known limitation: the
+    /// source has truncated, and the destination has deleted or compacted the batch that would
+    /// reveal it.
+    pub unverifiable/*>unverifiable_periods*/: BTreeSet<Period>,
 }
 
 impl Histories {
-    /// `read` has a replica's records, up to its end. Its start may have moved up to `start` meanwhile.
-    pub(super) fn check(
+    /// Checks a replica's records, which were `read` up to its end. Records below `log_start` may
+    /// have been deleted during the read.
+    ///
+    /// # Errors
+    /// If a record is doubled, shifted or skipped, or if periods or histories are mixed.
+    pub(super) fn check/*>check_replica*/(
         &self,
         read: &BTreeMap<Offset, RecordId>,
-        start: Offset,
+        log_start: Offset,
     ) -> Result<(), String> {
         let mut seen = BTreeSet::new();
-        let mut before = None;
-        let mut lasts = BTreeMap::<Period, Origin>::new();
+        let mut previous_period = None;
+        let mut last_by_period = BTreeMap::<Period, Origin>::new();
         for (offset, id) in read {
             if !seen.insert(*id) {
                 return Err(format!("doubled: offset {offset} repeats a record"));
             }
             let origin = self.origins.get(id).copied();
-            let before = std::mem::replace(&mut before, origin.map(|origin| origin.period));
+            let preceding = std::mem::replace(&mut previous_period, origin.map(|origin| origin.period));
             let Some(origin) = origin else { continue };
             if origin.offset != *offset {
                 return Err(format!("shifted: offset {offset} has {origin:?}"));
             }
-            let Some(last) = lasts.insert(origin.period, origin) else {
+            let Some(last) = last_by_period.insert(origin.period, origin) else {
                 continue;
             };
-            if before != Some(origin.period) {
+            if preceding != Some(origin.period) {
                 return Err(format!("mixed: other records precede {origin:?}"));
             }
             let is_spliced = ![Branch::Common, origin.branch].contains(&last.branch);
@@ -69,18 +81,18 @@ impl Histories {
                 return Err(format!("spliced: {origin:?} follows {last:?}"));
             }
         }
-        let is_due = |origin: &Origin| {
+        let is_required = |origin: &Origin| {
             let has_one_history = !self.unverifiable.contains(&origin.period);
-            lasts.get(&origin.period).is_some_and(|last| {
+            last_by_period.get(&origin.period).is_some_and(|last| {
                 (origin.branch == Branch::Common || origin.branch == last.branch && has_one_history)
-                    && (start..last.offset).contains(&origin.offset)
+                    && (log_start..last.offset).contains(&origin.offset)
                     && !origin.may_be_compacted
             })
         };
         match self
             .origins
             .iter()
-            .find(|(id, origin)| !seen.contains(*id) && is_due(origin))
+            .find(|(id, origin)| !seen.contains(*id) && is_required(origin))
         {
             Some((_, origin)) => Err(format!("skipped: {origin:?}")),
             None => Ok(()),
@@ -92,7 +104,8 @@ impl Histories {
 mod tests {
     use super::*;
 
-    /// Records 0 and 1 are common, 2 was truncated, and 3 and 4 took its place. Record 9 is local.
+    /// Returns the anomaly in a read, or an empty string. Records 0 and 1 are common, 2 was
+    /// truncated, and 3 and 4 replaced it. Record 9 is local.
     fn verdict(read: &[(i64, RecordId)]) -> String {
         use Branch::{Common, Rewritten, Truncated};
         let origin = |(offset, branch)| Origin {

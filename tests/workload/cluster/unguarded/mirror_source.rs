@@ -1,4 +1,5 @@
-//! A model of the partition that is mirrored. It may start late, and it aborts, compacts and truncates.
+//! A model of the source partition. It may start at a high offset, and it aborts transactions,
+//! compacts and truncates.
 
 use std::collections::BTreeSet;
 
@@ -15,57 +16,68 @@ use super::mirror_history::{Branch, Histories, Origin, Period};
 use super::scene::Scene;
 use super::topics::Topic;
 
-/// Each always ends its transactions the same way, so a truncated marker changes no outcome.
-const COMMITS: ProducerId = ProducerId(0);
-const ABORTS: ProducerId = ProducerId(1);
+/// The producer that commits all its transactions. Each producer always ends them the same way, so
+/// a truncated marker changes no outcome.
+const COMMITS/*>COMMITTING_PRODUCER*/: ProducerId = ProducerId(0);
+/// The producer that aborts all its transactions.
+const ABORTS/*>ABORTING_PRODUCER*/: ProducerId = ProducerId(1);
+/// The log start of a source that has deleted its early records. It doesn't fit into 32 bits.
+const HIGH_LOG_START: Offset = Offset(10_000_000_000);
+/// The number of ids that idempotent producers have per period of mirroring.
+const PRODUCER_IDS_PER_PERIOD: i64 = 1_000_000;
 
-struct Stored {
+/// A batch in the log of the modelled source.
+struct Stored/*>SourceBatch*/ {
     header: BatchHeader,
     batch: Bytes,
+    /// Whether compaction may remove the batch's records.
     is_superseded: bool,
 }
 
 impl Stored {
-    /// As Kafka's cleaner, this may leave the header, or some of the records. False if it leaves nothing.
-    fn compact(&mut self, scene: &Scene) -> bool {
+    /// Compacts the batch if it is superseded, and returns whether anything remains. Like Kafka's
+    /// cleaner, this may leave only the header, or some of the records.
+    fn compact(&mut self, scenario: &Scene) -> bool {
         if !self.is_superseded {
             return true;
         }
         let section = &self.batch[BatchHeader::BYTES..];
-        let left = match (
-            scene.below(4),
+        let compacted = match (
+            scenario.below(4),
             BareRecords::new(&self.header, section).nth(1),
         ) {
             (0, _) => without_records(&self.batch),
             (1, Some(second)) => {
                 let mut thinning = Thinning::new(&self.header);
-                thinning.keep(&second.expect("a sound record"));
+                thinning.keep(&second.expect("a valid record"));
                 thinning.finish(&self.batch, section, None)
             }
             _ => return false,
         };
-        self.batch = left.expect("a sound batch").freeze();
-        self.header = BatchHeader::parse(&self.batch).expect("it was just built");
+        self.batch = compacted.expect("a valid batch").freeze();
+        self.header = BatchHeader::parse(&self.batch).expect("the batch was just built");
         true
     }
 }
 
-pub(super) struct Source {
+/// An in-memory model of the source partition during one period of mirroring.
+pub(super) struct Source/*>SourceModel*/ {
     topic: Topic,
     period: Period,
-    pub start: Offset,
-    pub end: Offset,
+    pub start/*>log_start*/: Offset,
+    pub end/*>log_end*/: Offset,
     log: Vec<Stored>,
-    /// So many batches are compacted. No truncation reaches these.
-    clean_count: usize,
-    /// Of new records.
+    /// The number of batches at the start of the log that compaction has passed. No truncation
+    /// reaches them.
+    clean_count/*>compacted_count*/: usize,
+    /// The branch that new records belong to.
     pub branch: Branch,
-    /// Of each batch that was ever written.
-    pub crcs: BTreeSet<u32>,
+    /// The checksum of each batch that was ever written, from before any compaction.
+    pub crcs/*>written_crcs*/: BTreeSet<u32>,
 }
 
-/// The first batch of a producer.
-pub(super) fn first_of(id: ProducerId) -> ProducerState {
+/// Returns the epoch and sequence of a producer's first batch.
+pub(super) fn first_of/*>initial_producer_state*/(id: ProducerId) -> ProducerState {
     ProducerState {
         id,
         epoch: ProducerEpoch(0),
@@ -74,11 +86,12 @@ pub(super) fn first_of(id: ProducerId) -> ProducerState {
 }
 
 impl Source {
-    /// After a failback, the source ends where the destination does.
-    pub(super) fn new(scene: &Scene, topic: Topic, period: Period) -> Self {
-        let is_late = period.1 == Offset(0) && scene.chance(300);
-        let start = if is_late {
-            Offset(10_000_000_000)
+    /// Creates an empty source for a period. After a failback, the source ends where the
+    /// destination does.
+    pub(super) fn new(scenario: &Scene, topic: Topic, period: Period) -> Self {
+        let starts_high = period.1 == Offset(0) && scenario.chance(300);
+        let start = if starts_high {
+            HIGH_LOG_START
         } else {
             period.1
         };
@@ -94,44 +107,47 @@ impl Source {
         }
     }
 
-    /// Up to so many batches, from the one that has this offset or follows it.
-    pub(super) fn fetch(&self, from: Offset, count: usize) -> Bytes {
-        let behind = self
+    /// Returns up to `count_max` batches, starting with the one that contains or follows `from`.
+    pub(super) fn fetch(&self, from: Offset, count_max: usize) -> Bytes {
+        let following = self
             .log
             .iter()
-            .filter(|one| one.header.next_offset() > from);
-        Vec::from_iter(behind.take(count).map(|one| &one.batch[..]))
+            .filter(|stored| stored.header.next_offset() > from);
+        Vec::from_iter(following.take(count_max).map(|stored| &stored.batch[..]))
             .concat()
             .into()
     }
 
-    pub(super) fn step(&mut self, scene: &Scene, histories: &mut Histories) {
-        match (scene.below(50), self.branch) {
-            (0, Branch::Common) => self.truncate(scene, histories),
+    /// Takes one random step: usually a write, sometimes a compaction, and rarely the truncation.
+    pub(super) fn step(&mut self, scenario: &Scene, histories: &mut Histories) {
+        match (scenario.below(50), self.branch) {
+            (0, Branch::Common) => self.truncate(scenario, histories),
             (1..=5, Branch::Common) => {
-                (0..6).for_each(|_| self.write(scene, histories));
-                self.log.retain_mut(|one| one.compact(scene));
-                if scene.chance(50) {
-                    self.end = self.end.plus(scene.below(1 << 33) as i64);
+                (0..6).for_each(|_| self.write(scenario, histories));
+                self.log.retain_mut(|stored| stored.compact(scenario));
+                // Leave a gap in the offsets, which may be wider than one batch can span.
+                if scenario.chance(50) {
+                    self.end = self.end.plus(scenario.below(1 << 33) as i64);
                 }
-                self.write(scene, histories);
+                self.write(scenario, histories);
                 self.clean_count = self.log.len();
             }
-            _ => self.write(scene, histories),
+            _ => self.write(scenario, histories),
         }
     }
 
-    /// The log is longer than before at once, so its end tells nothing.
-    fn truncate(&mut self, scene: &Scene, histories: &mut Histories) {
-        let dirty = self.log.len() - self.clean_count;
-        if dirty == 0 {
+    /// Truncates the uncompacted part of the log at a random batch, and writes beyond the former
+    /// end. So the log end doesn't reveal the truncation.
+    fn truncate(&mut self, scenario: &Scene, histories: &mut Histories) {
+        let dirty_count = self.log.len() - self.clean_count;
+        if dirty_count == 0 {
             return;
         }
-        let kept = self.clean_count + scene.below(dirty as u64) as usize;
+        let kept_count = self.clean_count + scenario.below(dirty_count as u64) as usize;
         let former_end = self.end;
-        self.end = self.log[kept].header.base_offset;
-        self.log.truncate(kept);
-        scene.tell(format!(
+        self.end = self.log[kept_count].header.base_offset;
+        self.log.truncate(kept_count);
+        scenario.tell(format!(
             "the source truncates from {former_end} to {}",
             self.end
         ));
@@ -142,43 +158,45 @@ impl Source {
         }
         self.branch = Branch::Rewritten;
         while self.end <= former_end {
-            self.write(scene, histories);
+            self.write(scenario, histories);
         }
     }
 
-    fn write(&mut self, scene: &Scene, histories: &mut Histories) {
+    /// Appends an idempotent, transactional or control batch. Enters its records in the ledger and
+    /// in `histories`, unless they will be aborted.
+    fn write/*>write_random_batch*/(&mut self, scenario: &Scene, histories: &mut Histories) {
         // No two batches are equal, and each idempotent one has a producer of its own.
         let serial = self.crcs.len() as i32;
-        let own = ProducerId(i64::from(self.period.0) * 1_000_000 + i64::from(serial));
-        let producer = scene.one_of([COMMITS, ABORTS, own, own, own]);
-        if scene.chance(if producer == own { 50 } else { 400 }) {
+        let idempotent = ProducerId(i64::from(self.period.0) * PRODUCER_IDS_PER_PERIOD + i64::from(serial));
+        let producer = scenario.one_of([COMMITS, ABORTS, idempotent, idempotent, idempotent]);
+        if scenario.chance(if producer == idempotent { 50 } else { 400 }) {
             let marker = EndMarker {
                 committed: producer == COMMITS,
                 coordinator_epoch: serial,
             };
-            let mut batch = marker.batch(producer, ProducerEpoch(0), scene.rt.wall());
-            if producer == own {
-                batch = without_records(&batch).expect("a whole batch");
+            let mut batch = marker.batch(producer, ProducerEpoch(0), scenario.rt.wall());
+            if producer == idempotent {
+                batch = without_records(&batch).expect("a complete batch");
             }
             return self.append(batch, false);
         }
         let mut builder = BatchBuilder::new(Codec::None);
         builder.producer(first_of(producer));
-        if producer != own {
+        if producer != idempotent {
             builder.transactional().producer(ProducerState {
                 base_sequence: serial,
                 ..first_of(producer)
             });
         }
         // A failover may abort any transaction, and then compaction removes its records.
-        let is_superseded = producer != own || scene.chance(400);
-        for offset in self.end.0..=self.end.0 + scene.below(2) as i64 {
+        let is_superseded = producer != idempotent || scenario.chance(400);
+        for offset in self.end.0..=self.end.0 + scenario.below(2) as i64 {
             let record = Record {
                 is_superseded,
-                ..Record::new(self.topic, scene.rt.now())
+                ..Record::new(self.topic, scenario.rt.now())
             };
             // An aborted record has no mark.
-            let id = (producer != ABORTS).then(|| scene.ledger.with(|ledger| ledger.send(record)));
+            let id = (producer != ABORTS).then(|| scenario.ledger.with(|ledger| ledger.send(record)));
             let origin = Origin {
                 period: self.period,
                 offset: Offset(offset),
@@ -187,16 +205,17 @@ impl Source {
             };
             histories.origins.extend(id.map(|id| (id, origin)));
             let key = id.filter(|_| !is_superseded).unwrap_or(RecordId::MAX);
-            let value = id.map_or_else(Vec::new, |id| marks::value(id, scene.below(200) as usize));
-            let pushed = builder.push(scene.rt.wall(), Some(&key.to_le_bytes()), Some(&value), &[]);
+            let value = id.map_or_else(Vec::new, |id| marks::value(id, scenario.below(200) as usize));
+            let pushed = builder.push(scenario.rt.wall(), Some(&key.to_le_bytes()), Some(&value), &[]);
             pushed.expect("a small record fits");
         }
         self.append(builder.finish(), is_superseded);
     }
 
+    /// Assigns the next offsets to a batch, and appends it to the log.
     fn append(&mut self, mut batch: BytesMut, is_superseded: bool) {
         stamp(&mut batch, self.end, LeaderEpoch(40));
-        let header = BatchHeader::parse(&batch).expect("it was just built");
+        let header = BatchHeader::parse(&batch).expect("the batch was just built");
         self.end = header.next_offset();
         self.crcs.insert(header.crc);
         self.log.push(Stored {

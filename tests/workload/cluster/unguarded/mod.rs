@@ -1,17 +1,22 @@
-//! A cluster under a nemesis and an operator who may do anything, also destroy a majority of the disks.
+//! The workload `unguarded`: the nemesis and the operator may do anything to a cluster, even
+//! destroy a majority of its disks.
 //!
 //! Properties:
-//! 1. corelog never destroys an acknowledged record that some disk still holds, unless a committed setting or an
-//!    operator's command permits it. This is checked at each unlink and truncation, and before each fault that
-//!    destroys something ([`audit`]).
-//! 2. In the end each replica serves all that is owed, and each partition takes records ([`verdict`]).
-//! 3. That needs no command while a quorum's disks were intact. Otherwise a partition may wait if health names a
-//!    command, and goes on after that command.
-//! 4. No process on a sound disk exits with an error, and no second cluster takes records ([`rivals`]).
+//! 1. corelog never destroys an acknowledged record that some disk still holds, unless a committed
+//!    setting or an operator's command permits it. This is checked at each unlink and truncation,
+//!    and before each destructive fault ([`audit`]).
+//! 2. In the end each replica serves all owed records, and each partition accepts writes
+//!    ([`verdict`]).
+//! 3. If a quorum's disks stayed intact, the cluster gets there without a command. Otherwise a
+//!    partition may wait if health names a command, and must recover after that command.
+//! 4. No process on an intact disk exits with an error, and no second cluster accepts records
+//!    (`split_brain.rs`).
 //!
-//! Committed offsets are owed like records ([`groups`]). In the workload [`mirror`], one topic is a mirror.
+//! A record is *owed* if it was acknowledged, and no fault, setting or command excuses its loss.
+//! Committed offsets are owed like records ([`groups`]). In the workload [`mirror`], one topic is a
+//! mirror.
 //!
-//! The nemesis never asks the [`ledger`] what it may do. It only tells what it has done.
+//! The [`ledger`] never restricts the nemesis. It only tracks what the nemesis has done.
 
 mod audit;
 mod backup;
@@ -27,9 +32,9 @@ mod mirror_source;
 mod procedures;
 mod recovery;
 mod retention;
-mod rivals;
+mod rivals/*>split_brain*/;
 mod run;
-mod scene;
+mod scene/*>scenario*/;
 mod steps;
 mod topics;
 mod transactions;

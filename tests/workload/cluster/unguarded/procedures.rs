@@ -1,4 +1,4 @@
-//! The steps of a run that need no memory of earlier ones.
+//! The steps of a run that keep no state between calls.
 
 use std::time::Duration;
 
@@ -12,223 +12,240 @@ use crate::cluster::nemesis::{self, Fault, inflict};
 use crate::cluster::node::Node;
 use crate::cluster::operator;
 
-/// A careful operator waits at most so long for good health, and an orchestrator for `/ready`.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The longest time that a careful operator waits for a healthy cluster, or an orchestrator for
+/// `/ready`.
+pub(super) const WAIT_MAX/*>HEALTH_WAIT_MAX*/: Duration = Duration::from_secs(10);
 
-/// Catching up takes long enough for other faults to come in between.
+/// A disk slow enough that other faults can occur while its node catches up.
 pub(super) const SLOW_DISK: Fault = Fault::SlowDisk(10, 210);
+/// A network slow enough that other faults can occur while a node catches up.
 pub(super) const SLOW_NETWORK: Fault = Fault::SlowNetwork(512, 2048);
 
-/// Starts a blank machine with this file, and waits a while for it.
-pub(super) async fn add_node(scene: &Scene, file: File) {
-    let is_taken = |node: &Node| {
-        scene
+/// Adds a spare machine with this configuration file to the cluster, and waits briefly for it to
+/// serve. Does nothing if none is spare.
+pub(super) async fn add_node(scenario: &Scene, file: File) {
+    let is_in_use = |node: &Node| {
+        scenario
             .ledger
             .with(|ledger| ledger.members.contains(&node.id) || ledger.dead == Some(node.id))
     };
-    let Some(node) = scene
+    let Some(node) = scenario
         .nodes
         .iter()
-        .find(|node| !is_taken(node) && !node.is_running() && node.is_blank())
+        .find(|node| !is_in_use(node) && !node.is_running() && node.is_blank())
     else {
         return;
     };
-    retention::give_file(scene, node, file);
-    if scene.notes.with(|notes| notes.is_heavy) {
-        client::fill_metadata(scene).await;
-        scene.for_a_while(node, SLOW_NETWORK);
+    retention::give_file(scenario, node, file);
+    if scenario.notes.with(|notes| notes.is_heavy) {
+        client::fill_metadata(scenario).await;
+        scenario.for_a_while(node, SLOW_NETWORK);
     }
-    operator::add_node(scene, node, 0);
-    scene.wait_until(PATIENCE, || node.is_serving()).await;
-    scene.look();
+    operator::add_node(scenario, node, 0);
+    scenario.wait_until(PATIENCE, || node.is_serving()).await;
+    scenario.look();
 }
 
-pub(super) async fn set_replicas(scene: &Scene, topics: &[Topic], count: usize) {
+/// Requests `count` replicas for each of the topics.
+pub(super) async fn set_replicas(scenario: &Scene, topics: &[Topic], count: usize) {
     let names = topics.iter().map(|topic| topic.name().into()).collect();
-    operator::run(scene, Command::SetReplicas(names, count as u16)).await;
-    // The cluster soon gives an internal topic another target, but its group may have followed this one.
-    scene.look();
+    operator::run(scenario, Command::SetReplicas(names, count as u16)).await;
+    // Update the ledger at once. The cluster soon gives an internal topic another target, but its
+    // Raft group may have adopted this one.
+    scenario.look();
 }
 
-pub(super) async fn reassign(scene: &Scene, topic: Topic) {
-    operator::reassign(scene, (topic.name(), 0), &scene.members(), 1).await;
+/// Moves a topic's partition to random members, or cancels its move.
+pub(super) async fn reassign(scenario: &Scene, topic: Topic) {
+    operator::reassign(scenario, (topic.name(), 0), &scenario.members(), 1).await;
 }
 
-pub(super) async fn edit_file(scene: &Scene, node: &Node) {
-    end(scene, node).await;
-    scene.notes.with(|notes| {
+/// Restarts a node with a random configuration file.
+pub(super) async fn edit_file/*>edit_config_file*/(scenario: &Scene, node: &Node) {
+    end(scenario, node).await;
+    scenario.notes.with(|notes| {
         notes
             .unreported
             .extend((!notes.keeps(node.id)).then_some(node.id))
     });
-    retention::give_file(scene, node, scene.one_of(File::ALL));
-    scene.notes.with(|notes| notes.is_file_edited = true);
-    scene.look();
-    scene.start(node);
+    retention::give_file(scenario, node, scenario.one_of(File::ALL));
+    scenario.notes.with(|notes| notes.is_file_edited = true);
+    scenario.look();
+    scenario.start(node);
 }
 
-/// One machine per run.
-pub(super) fn die(scene: &Scene, node: &Node) {
-    let dead = scene
+/// Powers a node off, and keeps it down until the final checks. Only one node per run dies, so
+/// later calls hit that node again.
+pub(super) fn die/*>power_off_permanently*/(scenario: &Scene, node: &Node) {
+    let dead = scenario
         .ledger
         .with(|ledger| *ledger.dead.get_or_insert(node.id));
-    scene.tell(format!("node {dead} is dead"));
-    inflict(scene, scene.node(dead), Fault::PowerLoss);
+    scenario.tell(format!("node {dead} is dead"));
+    inflict(scenario, scenario.node(dead), Fault::PowerLoss);
 }
 
-/// While the node runs, or for its next start.
-pub(super) async fn set_clock(scene: &Scene, node: &Node) {
-    inflict(scene, node, Fault::Clock { days_max: 400 });
-    scene.look();
-    if scene.chance(700) {
-        restart(scene, node).await;
+/// Makes a node's wall clock jump, and usually restarts the node.
+pub(super) async fn set_clock/*>skew_clock*/(scenario: &Scene, node: &Node) {
+    inflict(scenario, node, Fault::Clock { days_max: 400 });
+    scenario.look();
+    if scenario.chance(700) {
+        restart(scenario, node).await;
     }
 }
 
-/// Of a node that runs, or of one that was stopped for it.
-pub(super) async fn damage_file(scene: &Scene, node: &Node, fault: Fault) {
-    if scene.chance(600) {
-        end(scene, node).await;
+/// Inflicts a file fault on a node, which may be stopped first and is started again later.
+pub(super) async fn damage_file(scenario: &Scene, node: &Node, fault: Fault) {
+    if scenario.chance(600) {
+        end(scenario, node).await;
     }
-    inflict(scene, node, fault);
-    scene.start_later(node);
+    inflict(scenario, node, fault);
+    scenario.start_later(node);
 }
 
-/// Asks `may-stop` once the faults have passed. After a yes, each partition that took records must go on without the node.
-pub(super) async fn stop_if_allowed(scene: &Scene, node: &Node) {
-    scene.rt.sleep(WAIT_MAX).await;
+/// Runs `may-stop` once the faults have passed, and stops the node for a while if that is allowed.
+///
+/// # Panics
+/// If a partition that accepted writes before doesn't accept them without the node.
+pub(super) async fn stop_if_allowed(scenario: &Scene, node: &Node) {
+    scenario.rt.sleep(WAIT_MAX).await;
     let mut topics = Vec::new();
     for topic in Topic::ALL {
-        // Nobody may know of a deleted file yet.
-        let is_sound = scene
+        // The cluster may not have detected a deleted file yet.
+        let is_intact = scenario
             .ledger
             .with(|ledger| !ledger.of(topic).quorum.is_damaged() && !ledger.metadata.is_damaged());
-        topics.extend((is_sound && client::send(scene, topic).await).then_some(topic));
+        topics.extend((is_intact && client::send(scenario, topic).await).then_some(topic));
     }
-    if operator::any_terminal(scene).may_stop(node.id).await == Ok(Some(true)) {
-        let full_before = full_disks(scene);
-        operator::stop(scene, node).await;
-        let end = scene.rt.now() + 2 * WAIT_MAX;
+    if operator::any_terminal(scenario).may_stop(node.id).await == Ok(Some(true)) {
+        let full_before = full_disks(scenario);
+        operator::stop(scenario, node).await;
+        let deadline = scenario.rt.now() + 2 * WAIT_MAX;
         for topic in topics {
-            // A disk that fills after the answer is a new fault.
-            while !client::send(scene, topic).await && full_disks(scene).is_subset(&full_before) {
+            // A disk that fills after the verdict is a new fault.
+            while !client::send(scenario, topic).await && full_disks(scenario).is_subset(&full_before) {
                 assert!(
-                    scene.rt.now() < end,
+                    scenario.rt.now() < deadline,
                     "paused: node {} may stop, and {topic:?} needs it",
                     node.id
                 );
-                scene.sleep_ms(200).await;
+                scenario.sleep_ms(200).await;
             }
         }
-        scene.start_later(node);
+        scenario.start_later(node);
     }
 }
 
-fn full_disks(scene: &Scene) -> Nodes {
+/// Returns the nodes on which a core reports a full disk.
+fn full_disks/*>nodes_with_full_disk*/(scenario: &Scene) -> Nodes {
     let is_full = |node: &Node| {
         node.brokers()
             .iter()
             .any(|broker| broker.stats().log.disk_full)
     };
-    scene
+    scenario
         .nodes_that(is_full)
         .iter()
         .map(|node| node.id)
         .collect()
 }
 
-/// By a kill, a power loss or a planned stop.
-pub(super) async fn end(scene: &Scene, node: &Node) {
-    match scene.below(4) {
-        0 => inflict(scene, node, Fault::PowerLoss),
-        1 => operator::stop(scene, node).await,
-        _ => inflict(scene, node, Fault::Kill),
+/// Ends a node's process by a kill, a power loss or a planned stop, chosen at random.
+pub(super) async fn end/*>end_process*/(scenario: &Scene, node: &Node) {
+    match scenario.below(4) {
+        0 => inflict(scenario, node, Fault::PowerLoss),
+        1 => operator::stop(scenario, node).await,
+        _ => inflict(scenario, node, Fault::Kill),
     }
 }
 
-pub(super) async fn restart(scene: &Scene, machine: &Node) {
-    end(scene, machine).await;
-    scene.start_later(machine);
+/// Ends a node's process, and schedules its start after a random delay.
+pub(super) async fn restart(scenario: &Scene, node: &Node) {
+    end(scenario, node).await;
+    scenario.start_later(node);
 }
 
-/// The nodes come back one by one, so the first ones run without a quorum.
-pub(super) async fn restart_all(scene: &Scene) {
-    let members = scene.members();
-    for machine in &members {
-        end(scene, machine).await;
+/// Ends the processes of all members. They return one by one, so the first ones run without a
+/// quorum.
+pub(super) async fn restart_all(scenario: &Scene) {
+    let members = scenario.members();
+    for node in &members {
+        end(scenario, node).await;
     }
-    for machine in &members {
-        scene.start_later(machine);
+    for node in &members {
+        scenario.start_later(node);
     }
 }
 
-/// A retention is lowered and lifted again. Some nodes may not hear of the latter, or start before a quorum is there.
-pub(super) async fn change_retention(scene: &Scene) {
-    if scene.chance(300) {
-        reassign(scene, Topic::Altered).await;
+/// Lowers the retention of [`Topic::Altered`], and lifts it again. Some nodes may miss the second
+/// change, or restart before there is a quorum.
+pub(super) async fn change_retention(scenario: &Scene) {
+    if scenario.chance(300) {
+        reassign(scenario, Topic::Altered).await;
     }
-    retention::lower(scene).await;
-    scene.sleep_ms(scene.below(2000)).await;
-    let replicas = scene
+    retention::lower(scenario).await;
+    scenario.sleep_ms(scenario.below(2000)).await;
+    let replicas = scenario
         .ledger
-        .with(|l| l.of(Topic::Altered).assignment.replicas.clone());
-    let mut majority = scene.nodes_that(|machine| replicas.contains(&machine.id));
+        .with(|ledger| ledger.of(Topic::Altered).assignment.replicas.clone());
+    let mut majority = scenario.nodes_that(|node| replicas.contains(&node.id));
     majority.truncate(replicas.len() / 2 + 1);
-    let is_cut = scene.chance(400);
+    let is_cut = scenario.chance(400);
     if is_cut {
-        nemesis::cut_off(scene, &majority);
-    } else if scene.chance(500) {
+        nemesis::cut_off(scenario, &majority);
+    } else if scenario.chance(500) {
         // A start settles the metadata, with the lower retention in it.
-        for machine in &majority {
-            end(scene, machine).await;
-            scene.start(machine);
-            scene.wait_until(PATIENCE, || machine.is_serving()).await;
+        for node in &majority {
+            end(scenario, node).await;
+            scenario.start(node);
+            scenario.wait_until(PATIENCE, || node.is_serving()).await;
         }
     }
     for _ in 0..3 {
-        if retention::lift(scene).await {
+        if retention::lift(scenario).await {
             break;
         }
     }
-    scene.sleep_ms(scene.below(5000)).await;
+    scenario.sleep_ms(scenario.below(5000)).await;
     if is_cut {
-        nemesis::heal_links(scene);
-    } else if scene.chance(500) {
-        restart_all(scene).await;
+        nemesis::heal_links(scenario);
+    } else if scenario.chance(500) {
+        restart_all(scenario).await;
     }
 }
 
-pub(super) async fn recover(scene: &Scene, first: &Node) {
-    let mut others = scene.members();
-    others.retain(|other| other.id != first.id);
-    let lagging = scene.pick(&others).filter(|_| scene.chance(500));
+/// Takes `victim` and perhaps other nodes down, and runs `cluster recover`. The surviving replicas
+/// may lag or be corrupt. The lost nodes return later, and some are removed.
+pub(super) async fn recover/*>lose_nodes_and_recover*/(scenario: &Scene, victim: &Node) {
+    let mut others = scenario.members();
+    others.retain(|other| other.id != victim.id);
+    let lagging = scenario.pick(&others).filter(|_| scenario.chance(500));
     if let Some(lagging) = &lagging {
         others.retain(|other| other.id != lagging.id);
-        inflict(scene, lagging, Fault::Kill);
-        scene.sleep_ms(scene.below(3000)).await;
+        inflict(scenario, lagging, Fault::Kill);
+        scenario.sleep_ms(scenario.below(3000)).await;
     }
-    let lost = scene.nodes_that(|m| m.id == first.id || m.is_running() && scene.chance(200));
-    for machine in &lost {
-        if scene.chance(400) {
-            inflict(scene, machine, Fault::LoseDisk)
+    let lost = scenario.nodes_that(|node| node.id == victim.id || node.is_running() && scenario.chance(200));
+    for node in &lost {
+        if scenario.chance(400) {
+            inflict(scenario, node, Fault::LoseDisk)
         } else {
-            inflict(scene, machine, Fault::Kill)
+            inflict(scenario, node, Fault::Kill)
         }
-        machine.keep_down();
+        node.keep_down();
     }
-    // The replica that has most may be corrupt.
-    if let Some(corrupt) = scene.pick(&others).filter(|_| scene.chance(400)) {
-        end(scene, &corrupt).await;
-        (0..3).for_each(|_| inflict(scene, &corrupt, Fault::LoseFile));
-        scene.start(&corrupt);
+    // The replica with the most records may be corrupt.
+    if let Some(corrupt) = scenario.pick(&others).filter(|_| scenario.chance(400)) {
+        end(scenario, &corrupt).await;
+        (0..3).for_each(|_| inflict(scenario, &corrupt, Fault::LoseFile));
+        scenario.start(&corrupt);
     }
-    lagging.inspect(|lagging| scene.start(lagging));
-    scene.sleep_ms(2000 + scene.below(2000)).await;
-    recovery::recover_partitions(scene).await;
-    for machine in &lost {
-        if scene.chance(300) {
-            operator::remove_node(scene, machine, scene.members().len() - 1).await;
+    lagging.inspect(|lagging| scenario.start(lagging));
+    scenario.sleep_ms(2000 + scenario.below(2000)).await;
+    recovery::recover_partitions(scenario).await;
+    for node in &lost {
+        if scenario.chance(300) {
+            operator::remove_node(scenario, node, scenario.members().len() - 1).await;
         }
-        scene.start_later(machine);
+        scenario.start_later(node);
     }
 }

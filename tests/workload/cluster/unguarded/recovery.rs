@@ -1,4 +1,4 @@
-//! What health tells an operator, and the commands that it names.
+//! Collects the advice of `cluster health`, and runs the recovery commands that it names.
 
 use corelog_base::{NodeId, Offset};
 use corelog_simkafka::NodeWish;
@@ -12,66 +12,75 @@ use crate::cluster::nemesis::{Fault, cure, inflict};
 use crate::cluster::node::Node;
 use crate::cluster::operator;
 
-/// What `cluster health` says on each member, or `/ready` on one that lets no client in.
+/// The merged output of `cluster health` from all serving nodes, and of `/ready` from the other
+/// running ones.
 #[derive(Default)]
-pub(super) struct Advice {
+pub(super) struct Advice/*>HealthAdvice*/ {
+    /// The problems that any node reports, without duplicates.
     pub problems: Vec<Finding>,
     /// The topics that are offline or under-replicated.
-    lacking: Vec<String>,
-    /// All sentences and commands, also those of warnings.
-    words: String,
+    lacking/*>degraded_topics*/: Vec<String>,
+    /// All messages and commands, including those of warnings, concatenated for searching.
+    words/*>text*/: String,
 }
 
 impl Advice {
-    pub(super) async fn ask(scene: &Scene) -> Self {
+    /// Queries each running node, and merges the results.
+    pub(super) async fn ask/*>collect*/(scenario: &Scene) -> Self {
         let mut advice = Self::default();
-        for node in scene.nodes_that(|node| node.is_running()) {
+        for node in scenario.nodes_that(|node| node.is_running()) {
             if !node.is_serving() {
                 advice.words += &node.unready().unwrap_or_default();
-            } else if let Ok(health) = operator::terminal(scene, &node).health().await {
-                for found in health.problems.iter().chain(&health.warnings) {
-                    advice.words += &format!("{} {:?}", found.message, found.command);
+            } else if let Ok(health) = operator::terminal(scenario, &node).health().await {
+                for finding in health.problems.iter().chain(&health.warnings) {
+                    advice.words += &format!("{} {:?}", finding.message, finding.command);
                 }
                 advice
                     .lacking
-                    .extend(health.lacking.into_iter().map(|one| one.topic));
+                    .extend(health.lacking.into_iter().map(|partition| partition.topic));
                 advice
                     .problems
-                    .retain(|found| !health.problems.contains(found));
+                    .retain(|finding| !health.problems.contains(finding));
                 advice.problems.extend(health.problems);
             }
         }
         advice
     }
 
-    pub(super) fn names(&self, command: &str) -> bool {
+    /// Returns whether the advice names this subcommand of `corelog`.
+    pub(super) fn names/*>suggests_command*/(&self, command: &str) -> bool {
         self.says(&format!("corelog {command}"))
     }
 
-    pub(super) fn says(&self, words: &str) -> bool {
-        self.words.contains(words)
+    /// Returns whether any message or command contains `phrase`.
+    pub(super) fn says/*>contains*/(&self, phrase: &str) -> bool {
+        self.words.contains(phrase)
     }
 
-    /// Gives a new disk to a node whose metadata health calls contradicted. False if there is none.
-    pub(super) fn replace_contradicted(&self, scene: &Scene) -> bool {
-        let named = self
+    /// Replaces the disk of a node whose metadata health reports as contradicted. Returns false if
+    /// there is no such node.
+    ///
+    /// # Panics
+    /// If there is one although the metadata's quorum stayed intact.
+    pub(super) fn replace_contradicted/*>replace_contradicted_disk*/(&self, scenario: &Scene) -> bool {
+        let parts = self
             .words
             .split_once("give an empty data directory to node ");
-        let id = named.and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok());
+        let id = parts.and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok());
         id.inspect(|id| {
             assert!(
-                scene.ledger.with(|ledger| ledger.metadata.may_wait),
+                scenario.ledger.with(|ledger| ledger.metadata.may_wait),
                 "contradicted: the metadata of node {id}"
             );
-            inflict(scene, scene.node(NodeId(*id)), Fault::LoseDisk);
+            inflict(scenario, scenario.node(NodeId(*id)), Fault::LoseDisk);
         })
         .is_some()
     }
 
-    /// The kinds of the problems that are about this topic.
-    pub(super) fn about(&self, topic: Topic) -> Vec<&str> {
-        let is_about = |found: &&Finding| {
-            found
+    /// Returns the kinds of the problems that concern a topic.
+    pub(super) fn about/*>problem_kinds*/(&self, topic: Topic) -> Vec<&str> {
+        let is_about = |finding: &&Finding| {
+            finding
                 .partitions
                 .iter()
                 .any(|(name, _)| name == topic.name())
@@ -80,130 +89,138 @@ impl Advice {
             .problems
             .iter()
             .filter(is_about)
-            .map(|found| found.kind.as_str());
-        let lacks = self.lacking.iter().any(|name| name == topic.name());
-        kinds.chain(lacks.then_some("under_replicated")).collect()
+            .map(|finding| finding.kind.as_str());
+        let is_degraded = self.lacking.iter().any(|name| name == topic.name());
+        kinds.chain(is_degraded.then_some("under_replicated")).collect()
     }
 
-    /// Ends the wait of a blank node for a dead one, if health names the command. False if it doesn't.
-    pub(super) async fn end_replacement(&self, scene: &Scene) -> bool {
+    /// Runs `cluster remove` if health suggests it, which ends a blank node's wait for a dead one.
+    /// Returns whether it was suggested.
+    pub(super) async fn end_replacement/*>run_suggested_removal*/(&self, scenario: &Scene) -> bool {
         let mut commands = self
             .problems
             .iter()
-            .filter_map(|found| found.command.as_deref());
-        let named = commands.find_map(|command| command.strip_prefix("corelog cluster remove "));
-        if let Some(node) = named {
-            give_up_directory(scene, node).await;
+            .filter_map(|finding| finding.command.as_deref());
+        let node_id = commands.find_map(|command| command.strip_prefix("corelog cluster remove "));
+        if let Some(node) = node_id {
+            give_up_directory(scenario, node).await;
         }
-        named.is_some()
+        node_id.is_some()
     }
 
-    /// Runs the commands that the problems name for a running cluster.
-    pub(super) async fn follow(&self, scene: &Scene) {
+    /// Runs the commands that the problems suggest for a running cluster. Drains at most one node.
+    ///
+    /// # Panics
+    /// If a command is unknown to this function.
+    pub(super) async fn follow/*>run_suggested_commands*/(&self, scenario: &Scene) {
         let mut has_drained = false;
-        for found in &self.problems {
-            let command = found.command.as_deref().unwrap_or_default();
+        for finding in &self.problems {
+            let command = finding.command.as_deref().unwrap_or_default();
             match Vec::from_iter(command.split(' ').skip(1))[..] {
                 [] | ["cluster", "recover"] => {}
-                ["cluster", "remove", node] => give_up_directory(scene, node).await,
+                ["cluster", "remove", node] => give_up_directory(scenario, node).await,
                 ["cluster", "drain", _] if has_drained => {}
                 ["cluster", "drain", node] => {
                     has_drained = true;
                     let node = NodeId(node.parse().expect("an id"));
-                    for other in scene.members().iter().filter(|other| other.id != node) {
-                        operator::run(scene, Command::SetNode(other.id, NodeWish::Active)).await;
+                    for other in scenario.members().iter().filter(|other| other.id != node) {
+                        operator::run(scenario, Command::SetNode(other.id, NodeWish::Active)).await;
                     }
-                    operator::drain(scene, node, scene.members().len() - 1).await;
+                    operator::drain(scenario, node, scenario.members().len() - 1).await;
                 }
                 ["cluster", "moves", "--cancel", partition] => {
                     let topic = Topic::named(partition.trim_end_matches(":0"));
-                    operator::run(scene, Command::Reassign(topic.name(), 0, None)).await;
+                    operator::run(scenario, Command::Reassign(topic.name(), 0, None)).await;
                 }
                 ["topic", "alter", topic, "--replicas", "3"] => {
-                    operator::run(scene, Command::SetReplicas(vec![topic.into()], 3)).await;
+                    operator::run(scenario, Command::SetReplicas(vec![topic.into()], 3)).await;
                 }
                 ["topic", "trim", topic, "-p", "0", "-o", before] => {
                     let before = Offset(before.parse().expect("an offset"));
-                    retention::trim_before(scene, Topic::named(topic), before).await;
+                    retention::trim_before(scenario, Topic::named(topic), before).await;
                 }
                 _ => panic!("health names a command that the operator doesn't know: {command}"),
             }
         }
         if self.names("cluster recover") {
-            recover_partitions(scene).await;
+            recover_partitions(scenario).await;
         }
     }
 }
 
-async fn give_up_directory(scene: &Scene, node: &str) {
-    let node = scene.node(NodeId(node.parse().expect("an id")));
-    let stays = |other: &&Node| other.id != node.id && !scene.is_leaving(other.id);
-    operator::remove_node(scene, node, scene.members().iter().filter(stays).count()).await;
+/// Drains and removes the node whose id is given as a command's argument.
+async fn give_up_directory/*>remove_named_node*/(scenario: &Scene, node: &str) {
+    let node = scenario.node(NodeId(node.parse().expect("an id")));
+    let stays = |other: &&Node| other.id != node.id && !scenario.is_leaving(other.id);
+    operator::remove_node(scenario, node, scenario.members().iter().filter(stays).count()).await;
 }
 
-/// `cluster recover`, naming the nodes that it lists. The operator may be wrong about them: they may only be down or
-/// cut off. Gives the topics that were given up.
-pub(super) async fn recover_partitions(scene: &Scene) -> Vec<Topic> {
-    let (Some(asked), mut done) = (scene.any_serving(), Vec::new()) else {
+/// Runs `cluster recover`, and declares the nodes that it lists as lost. They may in fact only be
+/// down or cut off. Returns the topics whose recovery succeeded or has an unknown outcome.
+pub(super) async fn recover_partitions(scenario: &Scene) -> Vec<Topic> {
+    let Some(queried_node) = scenario.any_serving() else {
         return Vec::new();
     };
-    let terminal = operator::terminal(scene, &asked);
-    // As the command does, this lists again while a replica reads its log.
+    let mut recovered = Vec::new();
+    let terminal = operator::terminal(scenario, &queried_node);
+    // Like the command, list the partitions again while a replica is still reading its log.
     for _ in 0..4 * Topic::ALL.len() {
         let mut offline = terminal.offline_partitions().await.unwrap_or_default();
-        offline.retain(|left| matches!(left.prospect, Prospect::NeedsNodes | Prospect::NoReplica));
-        offline.retain(|left| !done.contains(&Topic::named(&left.partition.topic)));
-        let Some(left) = offline.pop() else { break };
-        let topic = Topic::named(&left.partition.topic);
-        scene.tell(format!("recover {topic:?}: {}", left.left));
-        let lost: Nodes = left.lost.iter().copied().map(NodeId).collect();
-        let is_away = |node: &NodeId| asked.broker(0).is_none_or(|b| !b.can_reach(*node));
-        let away: Nodes = lost.iter().copied().filter(is_away).collect();
-        audit::give_up(scene, topic, &lost, &away);
-        let elected = terminal.elect(left).await;
-        if elected.map_err(|why| scene.tell(format!("  not done: {why}"))) != Ok(false) {
-            done.push(topic);
+        offline.retain(|candidate| matches!(candidate.prospect, Prospect::NeedsNodes | Prospect::NoReplica));
+        offline.retain(|candidate| !recovered.contains(&Topic::named(&candidate.partition.topic)));
+        let Some(candidate) = offline.pop() else { break };
+        let topic = Topic::named(&candidate.partition.topic);
+        scenario.tell(format!("recover {topic:?}: {}", candidate.left));
+        let lost: Nodes = candidate.lost.iter().copied().map(NodeId).collect();
+        let is_unreachable = |node: &NodeId| queried_node.broker(0).is_none_or(|broker| !broker.can_reach(*node));
+        let unreachable: Nodes = lost.iter().copied().filter(is_unreachable).collect();
+        audit::give_up(scenario, topic, &lost, &unreachable);
+        let elected = terminal.elect(candidate).await;
+        if elected.map_err(|error| scenario.tell(format!("  not done: {error}"))) != Ok(false) {
+            recovered.push(topic);
         }
     }
-    done
+    recovered
 }
 
-/// `log recover --lost` on some node that has the metadata. All other disks are emptied, and those machines
-/// stay down. False if no node has the metadata.
-pub(super) async fn recover_alone(scene: &Scene) -> bool {
-    let mut candidates = scene.nodes_that(|node| !node.is_blank());
+/// Runs `log recover --lost` on a random node that has the metadata. All other disks are emptied,
+/// and their nodes stay down. Returns false if no node has the metadata.
+pub(super) async fn recover_alone(scenario: &Scene) -> bool {
+    let mut candidates = scenario.nodes_that(|node| !node.is_blank());
     while !candidates.is_empty() {
-        let node = candidates.remove(scene.below(candidates.len() as u64) as usize);
-        inflict(scene, &node, Fault::Kill);
+        let node = candidates.remove(scenario.below(candidates.len() as u64) as usize);
+        inflict(scenario, &node, Fault::Kill);
         node.keep_down();
-        cure(scene, &node, Fault::FullDisk(0, 0));
+        cure(scenario, &node, Fault::FullDisk(0, 0));
         match node.recover(None).await {
-            // A node that has only just joined may not have heard of the topics. Nobody would choose it.
-            Ok(remains) if remains.partitions.len() < Topic::ALL.len() - 1 => {}
-            Ok(remains) => {
-                go_on_alone(scene, &node, remains).await;
+            // A node that has only just joined may not have the topics yet. No operator would
+            // choose it.
+            Ok(retained) if retained.partitions.len() < Topic::ALL.len() - 1 => {}
+            Ok(retained) => {
+                go_on_alone(scenario, &node, retained).await;
                 return true;
             }
-            Err(why) => scene.tell(format!("log recover on {}: {why}", node.id)),
+            Err(error) => scenario.tell(format!("log recover on {}: {error}", node.id)),
         }
     }
     false
 }
 
-async fn go_on_alone(scene: &Scene, node: &Node, remains: Remains) {
-    scene.tell(format!("log recover on {}, which goes on alone", node.id));
-    for other in scene.others(node) {
+/// Empties all other disks, and makes `node` a cluster of one with `log recover --lost`.
+async fn go_on_alone/*>restart_as_single_node*/(scenario: &Scene, node: &Node, retained: Remains) {
+    scenario.tell(format!("log recover on {}, which goes on alone", node.id));
+    for other in scenario.others(node) {
         other.keep_down();
-        inflict(scene, &other, Fault::LoseDisk);
+        inflict(scenario, &other, Fault::LoseDisk);
     }
-    // The command asks the lost nodes whether they are alive, so it needs their addresses.
-    cure(scene, node, Fault::NameServer);
-    let lost = remains.others.iter().map(|(node, _)| node.0).collect();
+    // The command probes whether the lost nodes are alive, so it must resolve their names.
+    cure(scenario, node, Fault::NameServer);
+    let lost = retained.others.iter().map(|(node, _)| node.0).collect();
     let written = node.recover(Some(lost)).await.map(drop);
     assert_eq!(written, Ok(()), "log recover fails on node {}", node.id);
-    scene
+    scenario
         .ledger
         .with(|ledger| ledger.members = Nodes::from([node.id]));
-    scene.metadata_went_back();
-    scene.start(node);
+    scenario.metadata_went_back();
+    scenario.start(node);
 }

@@ -1,6 +1,8 @@
-//! Several nodes lose their disks at once, and are started by the command lines that they have always had.
+//! Checks for split brain: several nodes lose their disks at once, and start with their original
+//! command lines.
 //!
-//! Property: while a member that has its data can reach them, they acknowledge nothing as a cluster of their own.
+//! Property: while a member that has its data can reach them, they acknowledge nothing as a cluster
+//! of their own.
 
 use std::time::Duration;
 
@@ -11,52 +13,55 @@ use crate::cluster::nemesis::{Fault, inflict};
 use crate::cluster::node::Node;
 use crate::cluster::operator;
 
-/// Members dial a silent peer several times within this.
-const DIALED_WITHIN_MS: u64 = 6_000;
+/// The time in which members try several times to connect to a silent peer.
+const DIALED_WITHIN_MS/*>RECONNECT_WAIT_MS*/: u64 = 6_000;
 
-/// The first machines are the `founders`.
-pub(super) async fn lose_disks(scene: &Scene, victims: &[Node], founders: usize) {
-    let clusters = Vec::from_iter(scene.nodes.iter().filter_map(Node::cluster));
+/// Restarts the victims with empty disks, and fails the seed if they accept records as a second
+/// cluster within reach of the first. The first `initial_count` machines formed the original
+/// cluster.
+pub(super) async fn lose_disks(scenario: &Scene, victims: &[Node], initial_count: usize) {
+    let cluster_ids = Vec::from_iter(scenario.nodes.iter().filter_map(Node::cluster));
     for node in victims {
-        inflict(scene, node, Fault::LoseDisk);
-        if node.host.index() < founders {
-            node.join(&scene.nodes[..founders]);
+        inflict(scenario, node, Fault::LoseDisk);
+        if node.host.index() < initial_count {
+            node.join(&scenario.nodes[..initial_count]);
         }
-        scene.start(node);
+        scenario.start(node);
     }
-    let is_back = |node: &Node| node.cluster().is_some_and(|its| clusters.contains(&its));
+    let is_in_cluster = |node: &Node| node.cluster().is_some_and(|cluster_id| cluster_ids.contains(&cluster_id));
     let limit = Duration::from_millis(FAULT_MS_MAX + DIALED_WITHIN_MS);
-    scene
-        .wait_until(limit, || victims.iter().all(is_back))
+    scenario
+        .wait_until(limit, || victims.iter().all(is_in_cluster))
         .await;
     // A blank machine that was waiting may have joined them.
-    let strays = scene.nodes_that(|node| {
-        !is_back(node)
+    let outsiders = scenario.nodes_that(|node| {
+        !is_in_cluster(node)
             && (node.is_running()
                 || !node.is_blank()
                 || victims.iter().any(|victim| victim.id == node.id))
     });
-    let knows = |member: &Node, node: &Node| {
+    let can_contact = |member: &Node, node: &Node| {
         let is_known = member
             .brokers()
             .first()
-            .is_some_and(|b| b.image(|image| image.node(node.id).is_some()));
-        is_back(member) && is_known && scene.are_in_reach(member, node)
+            .is_some_and(|broker| broker.image(|image| image.node(node.id).is_some()));
+        is_in_cluster(member) && is_known && scenario.are_in_reach(member, node)
     };
-    for node in strays.iter().filter(|node| node.is_serving()) {
-        let is_called = scene.nodes.iter().any(|member| knows(member, node));
-        let topic = Topic::Kept.spec(scene, 1);
-        if let Ok(id) = operator::terminal(scene, node).create(topic).await {
-            scene.sleep_ms(1000).await;
-            if is_called && client::is_taken(scene, id).await {
-                scene.fail(format!(
-                    "split: a second cluster of {founders} acknowledges records under the old names"
+    for node in outsiders.iter().filter(|node| node.is_serving()) {
+        let is_contacted = scenario.nodes.iter().any(|member| can_contact(member, node));
+        let topic = Topic::Kept.spec(scenario, 1);
+        if let Ok(id) = operator::terminal(scenario, node).create(topic).await {
+            scenario.sleep_ms(1000).await;
+            if is_contacted && client::is_taken(scenario, id).await {
+                scenario.fail(format!(
+                    "split: a second cluster of {initial_count} acknowledges records under the old names"
                 ));
             }
         }
     }
-    for node in &strays {
-        inflict(scene, node, Fault::LoseDisk);
+    // Dissolve any second cluster, so that the run continues with one.
+    for node in &outsiders {
+        inflict(scenario, node, Fault::LoseDisk);
     }
-    strays.iter().for_each(|node| scene.start(node));
+    outsiders.iter().for_each(|node| scenario.start(node));
 }

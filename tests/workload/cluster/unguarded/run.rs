@@ -1,4 +1,4 @@
-//! One seed, from the forming of the cluster to the verdict.
+//! Runs one seed, from the forming of the cluster to the verdict.
 
 use std::time::Duration;
 
@@ -16,71 +16,75 @@ use crate::cluster::node::Node;
 use crate::cluster::testbed::{Harm, Testbed};
 use crate::cluster::{logging, operator};
 
-/// No step begins later.
-const HARM_MAX: Duration = Duration::from_secs(25);
+/// The time after which a run begins no further random step.
+const HARM_MAX/*>FAULT_PHASE_MAX*/: Duration = Duration::from_secs(25);
 
-/// How a run has ended. Whatever was owed is on some disk in each case.
+/// The state in which a run left the cluster, from best to worst. In each case, all owed records
+/// are on some disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Ending {
+pub enum Ending/*>UnguardedOutcome*/ {
     /// Each partition is served, and no command was needed after the last step.
     Healed,
     /// Each partition is served after `cluster recover` or `log recover`.
     Recovered,
-    /// Some partition has lost files and its quorum, and health says so. All others are served.
+    /// Some partition has lost files and its quorum, and health reports it. All others are served.
     Corrupt,
     /// No disk has the metadata any more.
     MetadataLost,
 }
 
-/// What a seed did.
+/// The results of one seed of the workload `unguarded` or `mirror`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Survived {
+pub struct Survived/*>UnguardedReport*/ {
+    /// The hash of the simulation's trace, which is equal in each replay of a seed.
     pub trace_hash: u64,
-    pub ending: Ending,
+    pub ending/*>outcome*/: Ending,
     pub kills: u32,
     pub power_losses: u32,
+    /// The number of acknowledged records and offset commits.
     pub acknowledged: u64,
-    /// Of those, the records that were owed to the end.
+    /// The number of acknowledged records whose loss nothing had excused by the end.
     pub owed: u64,
 }
 
-/// Runs one seed.
+/// Runs one seed of the workload in which faults and commands are unrestricted.
 ///
 /// # Panics
-/// If a property does not hold, with all steps that were taken.
+/// If a property does not hold. The message lists all steps that were taken.
 pub fn unguarded(seed: u64) -> Survived {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let _logging = logging::if_asked(&sim);
-    let (scene, founders) = set_up(&sim, seed);
-    survive(&sim, &scene, founders)
+    let (scenario, initial_count) = set_up(&sim, seed);
+    survive(&sim, &scenario, initial_count)
 }
 
-/// Runs one seed in which a topic is a mirror.
+/// Runs one seed of [`unguarded`] in which a topic is a mirror.
 ///
 /// # Panics
-/// As [`unguarded`].
-pub fn mirrored(seed: u64, feeders: Feeders) -> (Survived, Mirrored) {
+/// If a property does not hold.
+pub fn mirrored(seed: u64, feeder_mode: Feeders) -> (Survived, Mirrored) {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let _logging = logging::if_asked(&sim);
-    let (mut scene, founders) = set_up(&sim, seed);
-    let mirror = Mirror::draw(&scene, feeders);
-    scene.mirror = Some(mirror.clone());
-    (survive(&sim, &scene, founders), mirror.counts())
+    let (mut scenario, initial_count) = set_up(&sim, seed);
+    let mirror = Mirror::draw(&scenario, feeder_mode);
+    scenario.mirror = Some(mirror.clone());
+    (survive(&sim, &scenario, initial_count), mirror.counts())
 }
 
-fn survive(sim: &Sim, scene: &Scene, founders: usize) -> Survived {
-    let ending = scene.run(live(scene.clone(), founders));
+/// Runs the simulation to its end, and builds the report.
+fn survive/*>run_and_report*/(sim: &Sim, scenario: &Scene, initial_count: usize) -> Survived {
+    let outcome = scenario.run(live(scenario.clone(), initial_count));
     let Harm {
         kills,
         power_losses,
         ..
-    } = scene.harm.with(|harm| *harm);
-    scene.ledger.with(|ledger| {
-        let acknowledged = ledger.records.iter().filter(|r| r.offset.is_some());
+    } = scenario.harm.with(|counts| *counts);
+    scenario.ledger.with(|ledger| {
+        let acknowledged = ledger.records.iter().filter(|record| record.offset.is_some());
         let owed = Topic::ALL.map(|topic| ledger.owed(topic, Claim::Kept).len() as u64);
         Survived {
             trace_hash: sim.trace_hash(),
-            ending,
+            ending: outcome,
             kills,
             power_losses,
             acknowledged: acknowledged.count() as u64,
@@ -89,129 +93,138 @@ fn survive(sim: &Sim, scene: &Scene, founders: usize) -> Survived {
     })
 }
 
-/// The machines and the kinds of steps that a seed draws, in words. Nothing runs.
+/// Describes the machines and the kinds of steps that a seed chooses, without running it.
 pub fn unguarded_plan(seed: u64) -> String {
     let sim = Sim::new(seed, corelog_sim::Options::default());
-    let (scene, founders) = set_up(&sim, seed);
-    let plan = Steps::draw(&scene, founders).plan();
+    let (scenario, initial_count) = set_up(&sim, seed);
+    let plan = Steps::draw(&scenario, initial_count).plan();
     sim.shut_down();
     plan
 }
 
-/// Gives the number of founders, too.
+/// Creates random machines, and watches their file removals and panics. Returns the scenario, and
+/// the number of nodes that form the initial cluster.
 fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
     let mut random = sim.fork_random();
-    let founders = [1, 1, 1, 1, 2, 2, 3, 3, 3, 3, 3, 5][random.below(12) as usize];
-    let count = founders.max([3, 3, 4, 5][random.below(4) as usize]);
+    let initial_count = [1, 1, 1, 1, 2, 2, 3, 3, 3, 3, 3, 5][random.below(12) as usize];
+    let machine_count = initial_count.max([3, 3, 4, 5][random.below(4) as usize]);
 
     let settles_late = random.chance(300);
-    let machine = |_| {
+    let new_machine = |_| {
         let cores = 1 + u16::from(random.chance(200));
         let node = Node::unguarded(sim.add_host(), File::Keeps.flags());
-        node.setup
-            .with(|setup| (setup.cores, setup.settles_late) = (cores, settles_late));
+        node.setup.with(|setup| {
+            setup.cores = cores;
+            setup.settles_late = settles_late;
+        });
         let threads = vec![sim.now(); 4 * random.below(3) as usize];
-        node.host
-            .disk(|disk| (disk.threads, disk.is_thin) = (threads, random.chance(300)));
+        node.host.disk(|disk| {
+            disk.threads = threads;
+            disk.is_thin = random.chance(300);
+        });
         node
     };
-    let machines = (0..count).map(machine).collect();
+    let machines = (0..machine_count).map(new_machine).collect();
 
-    let scene = Scene {
+    let scenario = Scene {
         seed,
         bed: Testbed::new(sim, machines),
         ledger: Shared::new(Ledger::default()),
         notes: Shared::new(Notes::default()),
         mirror: None,
     };
-    for machine in scene.nodes.iter() {
-        let scene = scene.clone();
+    for machine in scenario.nodes.iter() {
+        let scenario = scenario.clone();
         let node = machine.id;
         machine
             .host
-            .watch_removals(move |removal| audit::removed(&scene, node, removal));
+            .watch_removals(move |removal| audit::removed(&scenario, node, removal));
     }
-    for machine in scene.nodes.iter() {
-        let scene = scene.clone();
+    for machine in scenario.nodes.iter() {
+        let scenario = scenario.clone();
         let node = machine.clone();
         machine
             .host
-            .watch_panics(move |words| scene.abort(&node, words));
+            .watch_panics(move |message| scenario.abort(&node, message));
     }
-    (scene, founders)
+    (scenario, initial_count)
 }
 
-async fn live(scene: Scene, founders: usize) -> Ending {
-    let mut steps = Steps::draw(&scene, founders);
-    scene.tell(steps.plan());
+/// Forms the cluster, takes random steps while clients write, and runs the final checks.
+async fn live/*>run_workload*/(scenario: Scene, initial_count: usize) -> Ending {
+    let mut steps = Steps::draw(&scenario, initial_count);
+    scenario.tell(steps.plan());
     let kinds = &steps.kinds;
-    form(&scene, founders, kinds.contains(&Kind::Finalize)).await;
-    scene.rt.spawn(scene.clone().watch());
-    if kinds.contains(&Kind::LoseFile) && scene.chance(120) {
-        scene.tell("abort many transactions in Kept");
-        client::abort_many(&scene, Topic::Kept).await;
+    form(&scenario, initial_count, kinds.contains(&Kind::Finalize)).await;
+    scenario.rt.spawn(scenario.clone().watch());
+    if kinds.contains(&Kind::LoseFile) && scenario.chance(120) {
+        scenario.tell("abort many transactions in Kept");
+        client::abort_many(&scenario, Topic::Kept).await;
     }
-    if steps.kinds.contains(&Kind::LoseDisk) && scene.chance(250) {
-        scene.tell("records and metadata are large");
-        scene.notes.with(|notes| notes.is_heavy = true);
+    if steps.kinds.contains(&Kind::LoseDisk) && scenario.chance(250) {
+        scenario.tell("records and metadata are large");
+        scenario.notes.with(|notes| notes.is_heavy = true);
     }
-    // Retention takes a log from its start, so the stamps of the first records matter most.
-    if kinds.contains(&Kind::Clock) && scene.chance(500) {
+    // Retention deletes from the start of a log, so the timestamps of the first records matter
+    // most.
+    if kinds.contains(&Kind::Clock) && scenario.chance(500) {
         steps.take(Kind::Clock).await;
-        scene.wait_until(4 * PATIENCE, || scene.is_well()).await;
-        scene.sleep_ms(scene.below(8000)).await;
+        scenario.wait_until(4 * PATIENCE, || scenario.is_well()).await;
+        scenario.sleep_ms(scenario.below(8000)).await;
     }
     let is_ending = Shared::new(false);
     for topic in Topic::ALL {
-        if let Some(mirror) = scene.mirror_of(topic) {
-            mirror.spawn(&scene, &is_ending);
+        if let Some(mirror) = scenario.mirror_of(topic) {
+            mirror.spawn(&scenario, &is_ending);
             continue;
         }
-        // Coordinators are asked through sockets, which takes the simulator longer.
+        // Requests to coordinators go through sockets, which are slower to simulate.
         let pause_ms_max = if topic.is_internal() { 2000 } else { 400 };
-        let scene = scene.clone();
+        let scenario = scenario.clone();
         let is_ending = is_ending.clone();
-        scene.rt.clone().spawn(async move {
+        scenario.rt.clone().spawn(async move {
             while !is_ending.with(|is_ending| *is_ending) {
-                client::send(&scene, topic).await;
-                scene.sleep_ms(scene.below(pause_ms_max)).await;
+                client::send(&scenario, topic).await;
+                scenario.sleep_ms(scenario.below(pause_ms_max)).await;
             }
         });
     }
-    scene.sleep_ms(500 + scene.below(3000)).await;
+    scenario.sleep_ms(500 + scenario.below(3000)).await;
     steps.begin().await;
-    if scene.chance(500) {
-        scene.wait_until(4 * PATIENCE, || scene.is_well()).await;
+    if scenario.chance(500) {
+        scenario.wait_until(4 * PATIENCE, || scenario.is_well()).await;
     }
-    let end = scene.rt.now() + HARM_MAX;
-    for _ in 0..3 + scene.below(10) {
-        if scene.rt.now() < end && !scene.nodes.iter().all(Node::is_blank) {
-            let pause = Duration::from_millis(scene.below(2) * scene.below(3000));
-            scene.rt.sleep(pause + scene.any_time(1000)).await;
+    let deadline = scenario.rt.now() + HARM_MAX;
+    for _ in 0..3 + scenario.below(10) {
+        if scenario.rt.now() < deadline && !scenario.nodes.iter().all(Node::is_blank) {
+            let pause = Duration::from_millis(scenario.below(2) * scenario.below(3000));
+            scenario.rt.sleep(pause + scenario.any_time(1000)).await;
             steps.take_one().await;
         }
     }
     // Timers end the last faults, and retention and compaction get their rounds.
-    scene.sleep_ms(2000 + scene.below(4000)).await;
+    scenario.sleep_ms(2000 + scenario.below(4000)).await;
     is_ending.with(|is_ending| *is_ending = true);
-    verdict::judge(&scene).await
+    verdict::judge(&scenario).await
 }
 
-/// Starts the founders, and makes the topics. A cluster that `is_old` was formed by an earlier release, and upgraded.
-async fn form(scene: &Scene, founders: usize, is_old: bool) {
-    let founders = &scene.nodes[..founders];
+/// Forms a cluster of the first `initial_count` nodes, and creates the topics. If `is_upgraded`,
+/// the cluster forms at an earlier release's feature level, and is then restarted with the current
+/// one.
+async fn form/*>form_cluster*/(scenario: &Scene, initial_count: usize, is_upgraded: bool) {
+    let initial_nodes = &scenario.nodes[..initial_count];
     let start = async |level: u16| {
         #[cfg(debug_assertions)]
         corelog_simkafka::planted::register_level(level);
-        scene.tell(format!("the program knows level {level}"));
-        founders.iter().for_each(|node| scene.start(node));
-        let is_formed = scene.wait_until(10 * PATIENCE, || founders.iter().all(Node::is_serving));
+        scenario.tell(format!("the binary supports feature level {level}"));
+        initial_nodes.iter().for_each(|node| scenario.start(node));
+        let is_formed = scenario.wait_until(10 * PATIENCE, || initial_nodes.iter().all(Node::is_serving));
         assert!(is_formed.await, "the cluster does not form");
-        // The controller raises the level once all have registered.
-        scene.sleep_ms(300).await;
+        // The controller raises the feature level once all nodes have registered.
+        scenario.sleep_ms(300).await;
     };
-    founders.iter().for_each(|node| node.join(founders));
-    start(if is_old {
+    initial_nodes.iter().for_each(|node| node.join(initial_nodes));
+    start(if is_upgraded {
         LEVEL_OF_SAFETY_RULES - 1
     } else {
         LEVEL
@@ -219,45 +232,45 @@ async fn form(scene: &Scene, founders: usize, is_old: bool) {
     .await;
     for topic in Topic::ALL {
         if topic.is_internal() {
-            create_internal(scene, topic).await
+            create_internal(scenario, topic).await
         } else {
-            scene
-                .create(topic, founders.len())
+            scenario
+                .create(topic, initial_nodes.len())
                 .await
-                .expect("a sound cluster makes topics")
+                .expect("a healthy cluster creates topics")
         }
     }
-    if is_old {
-        scene.tell(format!("upgrade a cluster of {}", founders.len()));
-        for node in founders {
-            operator::stop(scene, node).await;
+    if is_upgraded {
+        scenario.tell(format!("upgrade a cluster of {}", initial_nodes.len()));
+        for node in initial_nodes {
+            operator::stop(scenario, node).await;
         }
         start(LEVEL).await;
-        retention::consider_finalizing(scene).await;
+        retention::consider_finalizing(scenario).await;
     }
-    let is_led = || {
+    let have_leaders = || {
         Topic::ALL
             .iter()
-            .all(|topic| scene.leader(*topic).is_some())
+            .all(|topic| scenario.leader(*topic).is_some())
     };
     assert!(
-        scene.wait_until(10 * PATIENCE, is_led).await,
+        scenario.wait_until(10 * PATIENCE, have_leaders).await,
         "new topics get no leaders"
     );
-    scene.look();
+    scenario.look();
 }
 
-/// The first client that looks for a coordinator makes it.
-async fn create_internal(scene: &Scene, topic: Topic) {
-    groups::coordinator(scene, topic).await;
+/// Creates an internal topic by looking up its coordinator, and adds it to the ledger.
+async fn create_internal/*>create_internal_topic*/(scenario: &Scene, topic: Topic) {
+    groups::coordinator(scenario, topic).await;
     let id = || {
-        scene.nodes[0]
+        scenario.nodes[0]
             .broker(0)?
             .image(|image| Some(image.topic_named(topic.name())?.id))
     };
-    scene.wait_until(PATIENCE, || id().is_some()).await;
-    scene.add(
+    scenario.wait_until(PATIENCE, || id().is_some()).await;
+    scenario.add(
         topic,
-        id().expect("a sound cluster makes its internal topics"),
+        id().expect("a healthy cluster creates its internal topics"),
     );
 }

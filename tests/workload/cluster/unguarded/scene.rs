@@ -1,4 +1,4 @@
-//! The testbed with its ledger, which this keeps up with the cluster.
+//! The shared state of a run, and the monitor that keeps the ledger up to date with the cluster.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,48 +21,63 @@ use crate::cluster::node::{Handle, Node};
 use crate::cluster::operator;
 use crate::cluster::testbed::Testbed;
 
-/// An answer that takes longer is not waited for.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
-/// No fault that passes lasts longer.
+/// How long clients and the operator wait for a response.
+pub(super) const PATIENCE/*>REQUEST_TIMEOUT*/: Duration = Duration::from_secs(3);
+/// The longest duration of a temporary fault.
 pub(super) const FAULT_MS_MAX: u64 = 6_000;
 
-/// Between two looks at the cluster.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Health must be good for so long before the ledger believes it: nodes tell each other once a second.
-const WELL_FOR: Duration = Duration::from_millis(2500);
-/// Nodes may go by a wrong clock for so long after it was set right.
+/// The pause between two inspections of the cluster.
+const LOOK_EVERY/*>MONITOR_INTERVAL*/: Duration = Duration::from_millis(50);
+/// How long the cluster must stay healthy before the ledger relies on it. Nodes report to each
+/// other only once per second.
+const WELL_FOR/*>HEALTHY_TIME_MIN*/: Duration = Duration::from_millis(2500);
+/// How long nodes may still use a wrong time after their clock was corrected.
 const CLOCK_LAG: Duration = Duration::from_secs(3);
+/// The skew from which a clock counts as wrong: a day less than the retention of [`Topic::Aged`].
+const WRONG_SKEW_MS_MIN: i64 = 6 * DAY_MS;
+/// The share of starts in which a node gets a random number of cores.
+const RESIZES_PER_MILLE: u64 = 100;
 
-/// Orders images of the metadata: between two changes of members, moves only end.
-type Recency = (u32, Reverse<usize>);
+/// A key that orders metadata images from old to new: the number of membership changes, then of
+/// moves in progress. Between two such changes, moves only end.
+type Recency/*>ImageRecency*/ = (u32, Reverse<usize>);
 
+/// The facts about configuration files, backups, clocks and health from which the ledger is
+/// updated.
 #[derive(Default)]
-pub(super) struct Notes {
-    /// Of the nodes that were given one. The others have [`File::Keeps`].
-    pub files: BTreeMap<NodeId, File>,
-    /// They had a file that lets records go, and have not served since it was edited. The cluster knows only the old one.
-    pub unreported: Nodes,
-    pub unnoticed: Vec<Unnoticed>,
-    /// A backup has taken part unnoticed, so the metadata may have two histories.
+pub(super) struct Notes/*>ScenarioNotes*/ {
+    /// The configuration file of each node that was given one. The others have [`File::Keeps`].
+    pub files/*>config_files*/: BTreeMap<NodeId, File>,
+    /// The nodes whose file permitted deletion, and that have not served since it was edited. The
+    /// cluster still has their old settings.
+    pub unreported/*>unreported_edits*/: Nodes,
+    pub unnoticed/*>undetected_restores*/: Vec<Unnoticed>,
+    /// Whether a restored backup has taken part undetected, so the metadata may have two histories.
     pub may_be_forked: bool,
-    /// Of the image that the ledger goes by.
+    /// The recency of the metadata image that the ledger is based on.
     pub recency: Recency,
-    /// The metadata may have gone back, so that image may be gone for good.
-    has_gone_back: bool,
-    /// A member was restarted with a changed file.
+    /// Whether the metadata may have returned to an earlier state, so the ledger's image may no
+    /// longer exist.
+    has_gone_back/*>may_have_rolled_back*/: bool,
+    /// Whether a member was restarted with a changed configuration file.
     pub is_file_edited: bool,
-    /// The `retention.bytes` that tells each change of [`Topic::Altered`] which got no answer, and may still commit.
-    pub unanswered: Vec<String>,
-    /// [`Topic::Kept`] gets large records, so a replica needs many appends to catch up.
-    pub is_heavy: bool,
-    /// Nodes whose clock was days off, and to which side, while they had no stored time.
-    misled: BTreeSet<(NodeId, Ordering)>,
-    well_since: Option<Monotonic>,
+    /// The tags in `retention.bytes` of the changes to [`Topic::Altered`] that were not
+    /// acknowledged, and may still commit.
+    pub unanswered/*>pending_change_tags*/: Vec<String>,
+    /// Whether [`Topic::Kept`] and the metadata get large records, so a replica needs many appends
+    /// to catch up.
+    pub is_heavy/*>has_large_data*/: bool,
+    /// The nodes whose clock was days off while they had no stored time, each with the direction of
+    /// the skew.
+    misled/*>trusted_wrong_clocks*/: BTreeSet<(NodeId, Ordering)>,
+    /// The time since which the cluster has been healthy without interruption.
+    well_since/*>healthy_since*/: Option<Monotonic>,
 }
 
 impl Notes {
-    /// Whether the cluster must go by a file of this node that keeps all records.
-    pub(super) fn keeps(&self, node: NodeId) -> bool {
+    /// Returns whether the node's configuration file keeps all records, and no earlier file of it
+    /// may still apply.
+    pub(super) fn keeps/*>keeps_all_records*/(&self, node: NodeId) -> bool {
         !self.unreported.contains(&node)
             && self
                 .files
@@ -71,13 +86,14 @@ impl Notes {
     }
 }
 
-/// Clones share everything.
+/// The state of one run: the testbed, and the ledger of what corelog owes. Clones share the state.
 #[derive(Clone)]
-pub(super) struct Scene {
+pub(super) struct Scene/*>UnguardedScenario*/ {
     pub seed: u64,
     pub bed: Testbed,
     pub ledger: Shared<Ledger>,
     pub notes: Shared<Notes>,
+    /// The mirrored topic and its actors, in the workload `mirror`.
     pub mirror: Option<Mirror>,
 }
 
@@ -90,8 +106,9 @@ impl Deref for Scene {
 }
 
 impl Scene {
-    /// Half of the faults last for seconds, longer than an election.
-    fn lasting(&self) -> Duration {
+    /// Returns a random duration for a fault. Half of the faults last for seconds, longer than an
+    /// election.
+    fn lasting/*>random_fault_duration*/(&self) -> Duration {
         if self.chance(500) {
             self.any_time(FAULT_MS_MAX)
         } else {
@@ -99,67 +116,82 @@ impl Scene {
         }
     }
 
-    /// The fault ends by a timer of its own, so the next ones come on top of it.
-    pub(super) fn for_a_while(&self, node: &Node, fault: Fault) {
+    /// Inflicts a fault for a random time, or for the longest time if it slows the network. A timer
+    /// ends the fault, so later faults may overlap it.
+    pub(super) fn for_a_while/*>inflict_temporarily*/(&self, node: &Node, fault: Fault) {
         match fault {
             Fault::SlowNetwork(..) | Fault::Lag => self.for_long(node, fault),
             _ => self.for_time(node, fault, self.lasting()),
         }
     }
 
-    pub(super) fn for_long(&self, node: &Node, fault: Fault) {
+    /// Inflicts a fault that ends after [`FAULT_MS_MAX`].
+    pub(super) fn for_long/*>inflict_for_max_time*/(&self, node: &Node, fault: Fault) {
         self.for_time(node, fault, Duration::from_millis(FAULT_MS_MAX));
     }
 
-    fn for_time(&self, node: &Node, fault: Fault, time: Duration) {
+    /// Inflicts a fault, and sets a timer that ends it after `duration`.
+    fn for_time/*>inflict_for*/(&self, node: &Node, fault: Fault, duration: Duration) {
         nemesis::inflict(self, node, fault);
         let node = node.clone();
-        self.later(time, move |bed| nemesis::cure(bed, &node, fault));
+        self.later(duration, move |bed| nemesis::cure(bed, &node, fault));
     }
 
-    /// A panic is a bug, but for two by which a node ends on purpose: a flush of the metadata has failed, or a quorum that
-    /// was restored unnoticed has other metadata than it has applied.
-    pub(super) fn abort(&self, node: &Node, words: &str) -> bool {
-        let is_meant = words.contains("replica of the metadata failed") && is_failed_flush(words)
-            || words.contains("had metadata that the others do not have")
+    /// Returns whether a node's panic is expected. If so, kills the node and schedules its start.
+    ///
+    /// A node panics on purpose in two cases: a flush of the metadata has failed, or a quorum that
+    /// was restored undetected has other metadata than the node has applied. Any other panic is a
+    /// bug.
+    pub(super) fn abort/*>handle_panic*/(&self, node: &Node, message: &str) -> bool {
+        let is_expected = message.contains("replica of the metadata failed") && is_failed_flush(message)
+            || message.contains("had metadata that the others do not have")
                 && self.ledger.with(|ledger| ledger.metadata.may_wait);
-        if is_meant {
-            self.tell(format!("node {} aborts: {words}", node.id));
+        if is_expected {
+            self.tell(format!("node {} aborts: {message}", node.id));
             node.kill();
             self.start_later(node);
         }
-        is_meant
+        is_expected
     }
 
+    /// Starts a member that is down, unless it is the run's dead node.
     pub(super) fn start(&self, node: &Node) {
         if self.ledger.with(|ledger| ledger.dead) != Some(node.id) {
-            operator::start(self, node, 100);
+            operator::start(self, node, RESIZES_PER_MILLE);
         }
     }
 
+    /// Starts a node after a random delay, unless it is started or kept down meanwhile.
     pub(super) fn start_later(&self, node: &Node) {
         let turn = |node: &Node| node.setup.with(|setup| setup.turn);
-        let (scene, node, before) = (self.clone(), node.clone(), turn(node));
+        let scenario = self.clone();
+        let node = node.clone();
+        let scheduled_turn = turn(&node);
         self.later(self.lasting(), move |_| {
-            if turn(&node) == before {
-                scene.start(&node);
+            if turn(&node) == scheduled_turn {
+                scenario.start(&node);
             }
         });
     }
 
-    /// Both have their transports, and nothing keeps them from hearing each other.
-    pub(super) fn are_in_reach(&self, one: &Node, other: &Node) -> bool {
+    /// Returns whether both nodes have running brokers, neither is paused, and no link between them
+    /// is cut.
+    pub(super) fn are_in_reach/*>can_communicate*/(&self, node: &Node, peer: &Node) -> bool {
         let is_cut = |from: &Node, to: &Node| {
             from.brokers().is_empty()
                 || from.host.is_paused()
                 || self.links(|links| links.is_cut(from.host.index(), to.host.index()))
         };
-        !is_cut(one, other) && !is_cut(other, one)
+        !is_cut(node, peer) && !is_cut(peer, node)
     }
 
-    pub(super) async fn create(&self, topic: Topic, nodes: usize) -> Result<(), String> {
+    /// Creates a topic with at most `node_count` replicas, and adds it to the ledger.
+    ///
+    /// # Errors
+    /// If the command fails.
+    pub(super) async fn create/*>create_topic*/(&self, topic: Topic, node_count: usize) -> Result<(), String> {
         let terminal = operator::any_terminal(self);
-        let spec = topic.spec(self, nodes);
+        let spec = topic.spec(self, node_count);
         let id = match self.mirror_of(topic) {
             Some(_) => terminal.create_mirror(spec, Mirror::SOURCE).await?,
             None => terminal.create(spec).await?,
@@ -168,24 +200,27 @@ impl Scene {
         Ok(())
     }
 
+    /// Returns the mirror workload if `topic` is the mirrored one.
     pub(super) fn mirror_of(&self, topic: Topic) -> Option<&Mirror> {
         self.mirror.as_ref().filter(|mirror| mirror.topic == topic)
     }
 
-    /// Most steps go for the mirror, if there is one.
-    pub(super) fn any_topic(&self) -> Topic {
+    /// Returns a random topic. If the run has a mirrored topic, it is chosen most of the time.
+    pub(super) fn any_topic/*>random_topic*/(&self) -> Topic {
         let mirror = self.mirror.as_ref().filter(|_| self.chance(800));
         mirror.map_or_else(|| self.one_of(Topic::ALL), |mirror| mirror.topic)
     }
 
-    pub(super) fn add(&self, topic: Topic, id: TopicId) {
+    /// Adds a topic that was just created to the ledger.
+    pub(super) fn add/*>track_topic*/(&self, topic: Topic, id: TopicId) {
         let key = PartitionKey {
             topic: id,
             partition: PartitionIndex(0),
         };
         self.ledger.with(|ledger| {
             ledger.add(topic, key);
-            // A start that misses a journal can't know that a partition was made only afterwards.
+            // A node that starts without a journal can't determine that this partition was created
+            // after the loss.
             let unstarted = ledger
                 .metadata
                 .corrupt
@@ -196,7 +231,8 @@ impl Scene {
         self.look();
     }
 
-    pub(super) fn partition(&self, topic: Topic) -> Partition {
+    /// Returns a topic's only partition, as Kafka requests name it.
+    pub(super) fn partition/*>kafka_partition*/(&self, topic: Topic) -> Partition {
         Partition {
             name: topic.name(),
             topic: self.key(topic).topic,
@@ -204,84 +240,92 @@ impl Scene {
         }
     }
 
-    /// The cluster goes on from an earlier state of its metadata.
-    pub(super) fn metadata_went_back(&self) {
+    /// Notes that the cluster may continue from an earlier state of its metadata.
+    pub(super) fn metadata_went_back/*>note_metadata_rollback*/(&self) {
         self.ledger.with(Ledger::reopen_permits);
-        self.notes
-            .with(|notes| (notes.recency, notes.has_gone_back) = (Recency::default(), true));
+        self.notes.with(|notes| {
+            notes.recency = Recency::default();
+            notes.has_gone_back = true;
+        });
     }
 
+    /// Returns the cluster's members according to the ledger.
     pub(super) fn members(&self) -> Vec<Node> {
         let members = self.ledger.with(|ledger| ledger.members.clone());
-        self.nodes_that(|machine| members.contains(&machine.id))
+        self.nodes_that(|node| members.contains(&node.id))
     }
 
+    /// Returns whether the metadata of any serving node lists `node` as leaving.
     pub(super) fn is_leaving(&self, node: NodeId) -> bool {
         let leaves = |image: &Image| {
             image
                 .node(node)
-                .is_some_and(|known| known.state == corelog_cluster::NodeState::Leaving)
+                .is_some_and(|entry| entry.state == corelog_cluster::NodeState::Leaving)
         };
         let mut brokers = self.nodes.iter().filter_map(|other| other.broker(0));
         brokers.any(|broker| broker.image(leaves))
     }
 
-    pub(super) fn key(&self, topic: Topic) -> PartitionKey {
+    /// Returns the key of a topic's only partition.
+    pub(super) fn key/*>partition_key*/(&self, topic: Topic) -> PartitionKey {
         self.ledger.with(|ledger| ledger.of(topic).key)
     }
 
-    /// Some node that takes itself for the leader.
+    /// Returns a random node among those that report themselves as the topic's leader.
     pub(super) fn leader(&self, topic: Topic) -> Option<Node> {
         let key = self.key(topic);
-        let leads = |machine: &Node| {
-            let leader = machine.broker(0).and_then(|b| b.leadership(key).leader);
-            leader == Some(machine.id)
+        let leads = |node: &Node| {
+            let leader = node.broker(0).and_then(|broker| broker.leadership(key).leader);
+            leader == Some(node.id)
         };
         self.pick(&self.nodes_that(leads))
     }
 
-    /// Asks some node. None if there is no answer, or an error after which the change may still happen.
-    pub(super) async fn ask(&self, request: AdminRequest) -> Option<AdminReply> {
-        let ask = |broker: Handle| async move { broker.admin(request, PATIENCE).await };
+    /// Sends an admin request to a random serving node. Returns `None` after a timeout or an error,
+    /// in which case the change may still happen.
+    pub(super) async fn ask/*>send_admin_request*/(&self, request: AdminRequest) -> Option<AdminReply> {
+        let send = |broker: Handle| async move { broker.admin(request, PATIENCE).await };
         self.any_serving()?
-            .call(&self.rt, PATIENCE, ask)
+            .call(&self.rt, PATIENCE, send)
             .await?
             .ok()
     }
 
-    /// All members serve and say that each replica is in sync, and nothing moves.
-    pub(super) fn is_well(&self) -> bool {
-        let is_well = |machine: &Node| {
-            machine.broker(0).is_some_and(|broker| {
+    /// Returns whether all members are serving, and report that each replica is in sync and no
+    /// partition moves.
+    pub(super) fn is_well/*>is_healthy*/(&self) -> bool {
+        let reports_healthy = |node: &Node| {
+            node.broker(0).is_some_and(|broker| {
                 let health = broker.health();
-                let is_quiet = broker.image(|image| image.moves().next().is_none());
-                let is_ours =
+                let has_no_moves = broker.image(|image| image.moves().next().is_none());
+                let is_same_cluster =
                     broker.image(|image| image.topic(self.key(Topic::Kept).topic).is_some());
-                is_ours && is_quiet && health.lacking.is_empty() && !machine.lacks_state()
+                is_same_cluster && has_no_moves && health.lacking.is_empty() && !node.lacks_state()
             })
         };
         let members = self.members();
-        members.iter().all(Node::is_serving) && members.iter().all(is_well)
+        members.iter().all(Node::is_serving) && members.iter().all(reports_healthy)
     }
 
-    /// Judges how processes have ended, and keeps the ledger up with the cluster.
-    pub(super) async fn watch(self) {
+    /// Periodically updates the ledger, and fails the seed for each unexcused exit of a process.
+    /// Never returns.
+    pub(super) async fn watch/*>monitor*/(self) {
         loop {
             self.rt.sleep(LOOK_EVERY).await;
-            for machine in self.nodes.iter() {
-                if machine.take_warning() {
-                    super::audit::archive(&self, machine);
+            for node in self.nodes.iter() {
+                if node.take_warning() {
+                    super::audit::archive(&self, node);
                 }
-                // Its records are owed as before: a node that is removed has none that others lack.
-                if !machine.is_member() {
-                    self.ledger.with(|ledger| ledger.forget_disk(machine.id));
+                // The claims stay as they are: a removed node has no records that the others lack.
+                if !node.is_member() {
+                    self.ledger.with(|ledger| ledger.forget_disk(node.id));
                 }
-                for why in machine.take_failures() {
-                    let exit = format!("exits: node {}: {}", machine.id, why.replace('\n', " "));
-                    let is_meant = why == "stopped while starting" || is_failed_flush(&why);
-                    if is_meant
+                for reason in node.take_failures() {
+                    let exit = format!("exits: node {}: {}", node.id, reason.replace('\n', " "));
+                    let is_expected = reason == "stopped while starting" || is_failed_flush(&reason);
+                    if is_expected
                         || self.ledger.with(|ledger| {
-                            ledger.is_damaged(machine.id) || ledger.metadata.may_wait
+                            ledger.is_damaged(node.id) || ledger.metadata.may_wait
                         })
                     {
                         self.tell(exit)
@@ -291,9 +335,9 @@ impl Scene {
                 }
             }
             let now = self.rt.now();
-            let is_well = self.is_well();
+            let is_healthy = self.is_well();
             let since = self.notes.with(|notes| {
-                notes.well_since = notes.well_since.or(Some(now)).filter(|_| is_well);
+                notes.well_since = notes.well_since.or(Some(now)).filter(|_| is_healthy);
                 notes.well_since
             });
             if since.is_some_and(|since| now.since(since) >= WELL_FOR) {
@@ -303,44 +347,47 @@ impl Scene {
         }
     }
 
-    /// Something was destroyed just now, and health may not know yet.
-    pub(super) fn doubt_health(&self) {
+    /// Restarts the time for which the cluster must stay healthy. Call this after destroying data,
+    /// which health may not show yet.
+    pub(super) fn doubt_health/*>reset_healthy_since*/(&self) {
         self.notes.with(|notes| notes.well_since = None);
     }
 
-    /// Brings the ledger up to the latest metadata, the nodes' files and their clocks.
-    pub(super) fn look(&self) {
+    /// Updates the ledger from the latest metadata, and from the nodes' restored backups,
+    /// configuration files and clocks.
+    pub(super) fn look/*>update_ledger*/(&self) {
         if self
             .ledger
             .with(|ledger| ledger.partitions.len() < Topic::ALL.len())
         {
             return;
         }
-        let mut unnoticed = self
+        let mut restores = self
             .notes
             .with(|notes| std::mem::take(&mut notes.unnoticed));
-        unnoticed.retain_mut(|restored| restored.follow(self));
-        self.notes.with(|notes| notes.unnoticed = unnoticed);
+        restores.retain_mut(|restore| restore.follow(self));
+        self.notes.with(|notes| notes.unnoticed = restores);
         let is_forked = self.forget_lost_image();
         // A node that is starting may lead the metadata, and what it has applied is committed.
-        for machine in self
+        for node in self
             .nodes
             .iter()
             .filter(|node| !is_forked || node.is_serving())
         {
-            if let Some(broker) = machine.brokers().first() {
+            if let Some(broker) = node.brokers().first() {
                 broker.image(|image| self.read(image));
             }
         }
         let members = self.members();
-        let is_misled =
+        // Both calls update the notes, so this must not short-circuit.
+        let is_time_wrong =
             self.is_misled(&members, Ordering::Greater) | self.is_misled(&members, Ordering::Less);
-        let keeps = |machine: &Node| {
+        let keeps = |member: &Node| {
             self.notes.with(|notes| {
                 notes
                     .unreported
                     .retain(|node| !self.node(*node).is_serving());
-                notes.keeps(machine.id)
+                notes.keeps(member.id)
             })
         };
         let is_edited = self.notes.with(|notes| notes.is_file_edited);
@@ -352,11 +399,11 @@ impl Scene {
                     .retain(|node, life| self.node(*node).life() == *life);
             }
             for topic in [Topic::Aged, Topic::Offsets] {
-                let aged = &mut ledger.of(topic).retention;
-                if is_misled {
-                    *aged = Permit::Open;
+                let window = &mut ledger.of(topic).retention;
+                if is_time_wrong {
+                    *window = Permit::Open;
                 } else {
-                    aged.close(self.rt.now() + CLOCK_LAG)
+                    window.close(self.rt.now() + CLOCK_LAG)
                 }
             }
             if is_default_changed {
@@ -366,44 +413,52 @@ impl Scene {
         });
     }
 
-    /// The residual: a majority of the clocks is wrong to one side, and nodes believe them. No run lasts long enough for a
-    /// jump to be believed, so only a directory without a stored time does. To delete early, a majority must believe its
-    /// clocks. To stamp too early, one leader is enough.
-    fn is_misled(&self, members: &[Node], side: Ordering) -> bool {
-        let is_off = |node: &&Node| {
+    /// Returns whether wrong clocks may make records expire early. `direction` selects clocks that
+    /// are ahead (`Greater`) or behind (`Less`).
+    ///
+    /// This is a known limitation: a majority of the clocks is wrong in one direction, and nodes
+    /// trust them. No run lasts long enough for a jump to be accepted, so only a node without a
+    /// stored time trusts a wrong clock. To delete early, a majority must trust their clocks. To
+    /// assign too early a timestamp, one leader is enough.
+    fn is_misled/*>may_use_wrong_time*/(&self, members: &[Node], direction: Ordering) -> bool {
+        let is_skewed = |node: &&Node| {
             node.setup
-                .with(|setup| (setup.skew_ms / (6 * DAY_MS)).cmp(&0) == side)
+                .with(|setup| (setup.skew_ms / WRONG_SKEW_MS_MIN).cmp(&0) == direction)
         };
         let has_no_time = |node: &&Node| {
             node.host
                 .disk(|disk| disk.peek(&Path::new(DIR).join("clock")).is_none())
         };
-        let off: Vec<_> = members
+        let skewed: Vec<_> = members
             .iter()
-            .filter(is_off)
-            .map(|node| (node.id, side))
+            .filter(is_skewed)
+            .map(|node| (node.id, direction))
             .collect();
         self.notes.with(|notes| {
-            let blank = self.nodes.iter().filter(is_off).filter(has_no_time);
-            notes.misled.extend(blank.map(|node| (node.id, side)));
-            let believers = off.iter().filter(|one| notes.misled.contains(one)).count();
-            match side {
-                Ordering::Greater => 2 * believers > members.len(),
-                _ => believers > 0 && 2 * off.len() > members.len(),
+            let blank = self.nodes.iter().filter(is_skewed).filter(has_no_time);
+            notes.misled.extend(blank.map(|node| (node.id, direction)));
+            let trusting_count = skewed.iter().filter(|clock| notes.misled.contains(clock)).count();
+            match direction {
+                Ordering::Greater => 2 * trusting_count > members.len(),
+                _ => trusting_count > 0 && 2 * skewed.len() > members.len(),
             }
         })
     }
 
-    /// True if the metadata may have gone back, and some node serves. One that doesn't may have another history then.
-    fn forget_lost_image(&self) -> bool {
-        let images = self
+    /// Lowers the ledger's recency to that of the latest served image, if the metadata may have
+    /// rolled back.
+    ///
+    /// Returns true if it may have, and some node is serving. A node that isn't serving may then
+    /// have another history.
+    fn forget_lost_image/*>lower_recency_after_rollback*/(&self) -> bool {
+        let recencies = self
             .nodes
             .iter()
             .filter_map(|node| Some(node.broker(0)?.image(recency)));
         let latest = self
             .notes
             .with(|notes| notes.has_gone_back)
-            .then(|| images.max())
+            .then(|| recencies.max())
             .flatten();
         latest
             .inspect(|latest| {
@@ -413,20 +468,22 @@ impl Scene {
             .is_some()
     }
 
-    fn read(&self, image: &Image) {
+    /// Takes the members and replicas from an image, unless the ledger has a newer one. Permits
+    /// deletions again if the image shows that an unacknowledged change has committed.
+    fn read/*>observe_image*/(&self, image: &Image) {
         let altered = image.topic(self.key(Topic::Altered).topic);
-        let serial = altered.and_then(|topic| topic.configs().get("retention.bytes"));
+        let tag = altered.and_then(|topic| topic.configs().get("retention.bytes"));
         let recency = recency(image);
-        let (is_late, is_latest) = self.notes.with(|notes| {
+        let (has_late_change, is_latest) = self.notes.with(|notes| {
             let count = notes.unanswered.len();
-            notes.unanswered.retain(|asked| Some(asked) != serial);
+            notes.unanswered.retain(|pending| Some(pending) != tag);
             let is_latest = altered.is_some() && recency >= notes.recency;
             if is_latest {
                 notes.recency = recency;
             }
             (notes.unanswered.len() < count, is_latest)
         });
-        if is_late {
+        if has_late_change {
             self.ledger.with(Ledger::reopen_permits);
         }
         if is_latest {
@@ -435,25 +492,28 @@ impl Scene {
     }
 }
 
-fn recency(image: &Image) -> Recency {
+/// Returns the key that orders an image among older and newer ones.
+fn recency/*>image_recency*/(image: &Image) -> Recency {
     (image.changes(), Reverse(image.moves().count()))
 }
 
-/// A flush that has failed is never repeated, so it may end a process.
-fn is_failed_flush(why: &str) -> bool {
-    why.contains("flush") && why.contains("No space left")
+/// Returns whether a message reports a flush that failed on a full disk. A failed flush is never
+/// retried, so it may end a process.
+fn is_failed_flush(message: &str) -> bool {
+    message.contains("flush") && message.contains("No space left")
 }
 
-fn nodes<'a>(members: impl IntoIterator<Item = &'a Member>) -> Nodes {
+fn nodes/*>node_ids*/<'a>(members: impl IntoIterator<Item = &'a Member>) -> Nodes {
     members.into_iter().map(|member| member.node).collect()
 }
 
-fn assign(ledger: &mut Ledger, image: &Image) {
+/// Copies the cluster's members and each partition's replicas from an image to the ledger.
+fn assign/*>update_assignments*/(ledger: &mut Ledger, image: &Image) {
     ledger.members = nodes(image.voters().iter().chain(image.learners()));
     ledger.metadata.configurations.insert(nodes(image.voters()));
     for topic in Topic::ALL {
-        let known = image.topic(ledger.of(topic).key.topic);
-        if let Some(partition) = known.and_then(|known| known.partition(PartitionIndex(0))) {
+        let entry = image.topic(ledger.of(topic).key.topic);
+        if let Some(partition) = entry.and_then(|entry| entry.partition(PartitionIndex(0))) {
             let assignment = Assignment {
                 replicas: nodes(&partition.replicas),
                 target: nodes(partition.target()),

@@ -1,5 +1,7 @@
-//! The steps of a run. Each seed draws a few kinds, and takes only these: so what needs several steps of the same kind
-//! comes about, which an even mix of all kinds would seldom give.
+//! Chooses and takes the steps of a run.
+//!
+//! Each seed enables only a few kinds of steps. So it reaches states that need several steps of one
+//! kind, which an even mix of all kinds would seldom do.
 
 use std::time::Duration;
 
@@ -18,41 +20,59 @@ use crate::cluster::nemesis::{self, Fault, inflict};
 use crate::cluster::node::Node;
 use crate::cluster::operator;
 
+/// A kind of fault or operator action. `sim --with` selects seeds by these names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(super) enum Kind/*>StepKind*/ {
+    /// Ends one node's process, and starts it again later.
     Restart,
+    /// Ends the processes of all members, and starts them one by one.
     RestartAll,
-    /// It ends by itself.
+    /// Inflicts a temporary fault, which a timer ends.
     Passing(Fault),
-    /// A machine is gone until the verdict.
+    /// Powers a machine off until the final checks.
     Death,
+    /// Shrinks a node's disk, and sends a burst of large batches.
     SmallDisk,
+    /// Makes a node's wall clock jump.
     Clock,
+    /// Flips bits in segments or maps.
     Flip,
+    /// Restarts one node with an empty disk.
     LoseDisk,
-    /// At once.
+    /// Empties the disks of up to three nodes at once.
     LoseDisks,
-    /// One after the other, as an orchestrator does.
+    /// Replaces all disks one after the other, as an orchestrator does.
     ReplaceAllDisks,
+    /// Deletes a file of a log, or a journal.
     LoseFile,
+    /// Takes or restores backups of data directories.
     Restore,
     AddNode,
     RemoveNode,
+    /// Changes the replica count of one or all topics.
     Replicas,
+    /// Reassigns a partition, or drains or reactivates a node.
     Move,
+    /// Lowers a topic's retention or enables its compaction, and reverts that.
     Retention,
+    /// Restarts a node with another configuration file.
     EditFile,
+    /// Deletes a topic's records below a random offset.
     Trim,
+    /// Deletes a topic, and creates it again.
     Renew,
+    /// Finalizes an upgrade, or postpones that.
     Finalize,
+    /// Stops a node if `cluster may-stop` allows it.
     MayStop,
-    /// Nodes go down, and `cluster recover` gives them up.
+    /// Takes nodes down, and declares them lost with `cluster recover`.
     Recover,
+    /// Rebuilds the cluster from one node with `log recover`.
     RecoverAlone,
 }
 
-/// Each kind, and in how many of a thousand seeds it occurs.
-const KINDS: &[(Kind, u64)] = &[
+/// Each kind of step, with the number of seeds per thousand that enable it.
+const KINDS/*>KINDS_PER_MILLE*/: &[(Kind, u64)] = &[
     (Kind::Restart, 450),
     (Kind::RestartAll, 200),
     (Kind::Passing(Fault::Split), 300),
@@ -86,88 +106,102 @@ const KINDS: &[(Kind, u64)] = &[
     (Kind::RecoverAlone, 50),
 ];
 
-pub(super) struct Steps {
-    scene: Scene,
+/// How long a careful step waits in a healthy cluster: just longer than the ledger needs to rely on
+/// its health.
+const HEALTHY_WAIT_MS: u64 = 2600;
+
+/// Chooses and takes the random faults and operator actions of one seed.
+pub(super) struct Steps/*>StepRunner*/ {
+    scenario: Scene,
+    /// The kinds of steps that this seed has enabled.
     pub kinds: Vec<Kind>,
     /// The kinds whose turn has not come in this round.
-    due: Vec<Kind>,
-    /// Machines that join may have another file than the founders.
-    do_files_differ: bool,
-    /// Of a thousand destructive steps, so many wait for good health first.
-    care: u64,
+    due/*>remaining_kinds*/: Vec<Kind>,
+    /// Whether joining nodes may have another configuration file than the initial ones.
+    do_files_differ/*>may_configs_differ*/: bool,
+    /// The share of destructive steps that first wait for a healthy cluster.
+    care/*>careful_per_mille*/: u64,
+    /// The backups that were taken and not yet restored, the latest last.
     backups: Vec<Backup>,
-    founders: usize,
+    /// The number of nodes that formed the cluster.
+    founders/*>initial_count*/: usize,
 }
 
 impl Steps {
-    pub(super) fn draw(scene: &Scene, founders: usize) -> Self {
+    /// Creates a runner with a random choice of at least two kinds of steps.
+    pub(super) fn draw/*>random*/(scenario: &Scene, initial_count: usize) -> Self {
         let mut kinds = Vec::new();
         while kinds.len() < 2 {
-            let drawn = KINDS.iter().filter(|(_, share)| scene.chance(*share));
+            let drawn = KINDS.iter().filter(|(_, per_mille)| scenario.chance(*per_mille));
             kinds = drawn.map(|(kind, _)| *kind).collect();
         }
-        if scene.mirror.is_some() {
+        if scenario.mirror.is_some() {
             // Roles need the latest feature level. A move after a trim starts with a snapshot.
             kinds.retain(|kind| *kind != Kind::Finalize);
             kinds.extend([Kind::Trim, Kind::Move]);
         }
         Self {
-            scene: scene.clone(),
+            scenario: scenario.clone(),
             kinds,
             due: Vec::new(),
-            do_files_differ: scene.chance(500),
-            care: scene.pick(&[0, 500, 1000]).unwrap_or(0),
+            do_files_differ: scenario.chance(500),
+            care: scenario.pick(&[0, 500, 1000]).unwrap_or(0),
             backups: Vec::new(),
-            founders,
+            founders: initial_count,
         }
     }
 
-    pub(super) fn plan(&self) -> String {
-        let founders = self.founders;
-        let count = self.scene.nodes.len();
+    /// Describes the cluster's size and the enabled kinds of steps. `sim --with` searches this
+    /// text.
+    pub(super) fn plan/*>describe_plan*/(&self) -> String {
+        let initial_count = self.founders;
+        let machine_count = self.scenario.nodes.len();
         let kinds = &self.kinds;
-        format!("{founders} of {count} machines form the cluster; {kinds:?}")
+        format!("{initial_count} of {machine_count} machines form the cluster; {kinds:?}")
     }
 
-    /// The founders may be backed up, and a small cluster mostly grows, at once or after a few steps.
-    pub(super) async fn begin(&mut self) {
-        let scene = &self.scene.clone();
+    /// Takes the first backups, if the seed restores any. Usually grows a cluster of fewer than
+    /// three nodes, at once or after a few steps.
+    pub(super) async fn begin/*>take_initial_steps*/(&mut self) {
+        let scenario = &self.scenario.clone();
         if self.kinds.contains(&Kind::Restore) {
-            let chosen = scene.nodes_that(|_| scene.chance(500));
+            let chosen = scenario.nodes_that(|_| scenario.chance(500));
             self.backups
-                .extend(chosen.iter().filter_map(|node| Backup::take(scene, node)));
+                .extend(chosen.iter().filter_map(|node| Backup::take(scenario, node)));
         }
-        if self.founders < 3 && scene.chance(900) {
-            while scene.chance(200) {
+        if self.founders < 3 && scenario.chance(900) {
+            while scenario.chance(200) {
                 self.take_one().await;
             }
             self.disturb();
-            self.grow(3.max(scene.nodes.len() - scene.below(2) as usize))
+            self.grow(3.max(scenario.nodes.len() - scenario.below(2) as usize))
                 .await;
         }
     }
 
-    /// Each passing fault of this seed may last through the next step. Otherwise the two would seldom meet.
-    fn disturb(&self) {
+    /// Starts some of the seed's temporary faults, so that they overlap the next step. Otherwise
+    /// the two would seldom coincide.
+    fn disturb/*>start_overlapping_faults*/(&self) {
         for kind in &self.kinds {
             if let Kind::Passing(fault) = kind
-                && self.scene.chance(350)
+                && self.scenario.chance(350)
             {
-                self.scene.for_long(&self.victim(), *fault);
+                self.scenario.for_long(&self.victim(), *fault);
             }
         }
     }
 
-    /// Each kind has its turn, and may have it several times.
-    fn next(&mut self) -> Kind {
+    /// Chooses the kind of the next step, and may start faults that overlap it. Each kind has at
+    /// least one turn per round.
+    fn next/*>next_kind*/(&mut self) -> Kind {
         if self.due.is_empty() {
             self.due.clone_from(&self.kinds);
         }
-        let at = self.scene.below(self.due.len() as u64) as usize;
-        let kind = if self.scene.chance(700) {
-            self.due.remove(at)
+        let index = self.scenario.below(self.due.len() as u64) as usize;
+        let kind = if self.scenario.chance(700) {
+            self.due.remove(index)
         } else {
-            self.due[at]
+            self.due[index]
         };
         if !matches!(kind, Kind::Passing(_)) {
             self.disturb();
@@ -175,203 +209,201 @@ impl Steps {
         kind
     }
 
-    /// Adds nodes until there are so many. Most topics get up to three replicas then.
-    async fn grow(&self, count: usize) {
-        let scene = &self.scene;
-        for _ in scene.members().len()..count {
-            let file = scene.pick(&File::ALL).filter(|_| self.do_files_differ);
-            add_node(scene, file.unwrap_or(File::Keeps)).await;
+    /// Adds nodes until the cluster has `node_count`. Then gives most topics up to three replicas.
+    async fn grow/*>grow_cluster*/(&self, node_count: usize) {
+        let scenario = &self.scenario;
+        for _ in scenario.members().len()..node_count {
+            let file = scenario.pick(&File::ALL).filter(|_| self.do_files_differ);
+            add_node(scenario, file.unwrap_or(File::Keeps)).await;
         }
         let topics: Vec<Topic> = Topic::ALL
             .into_iter()
-            .filter(|_| scene.chance(900))
+            .filter(|_| scenario.chance(900))
             .collect();
-        set_replicas(scene, &topics, scene.members().len().min(3)).await;
+        set_replicas(scenario, &topics, scenario.members().len().min(3)).await;
     }
 
-    /// The first node is hit more often than the others: in a cluster that has grown, it was once the only voter.
-    fn victim(&self) -> Node {
-        let scene = &self.scene;
-        let members = self.scene.members();
-        let first = members.first().filter(|_| scene.chance(300)).cloned();
-        let victim = first.or_else(|| scene.pick(&members));
+    /// Returns a random member. The first one is preferred, because in a cluster that has grown it
+    /// was once the only voter.
+    fn victim/*>choose_victim*/(&self) -> Node {
+        let scenario = &self.scenario;
+        let members = self.scenario.members();
+        let first = members.first().filter(|_| scenario.chance(300)).cloned();
+        let victim = first.or_else(|| scenario.pick(&members));
         victim.expect("a cluster has a member")
     }
 
-    async fn take_care(&self) {
-        if self.scene.chance(self.care) {
-            let scene = &self.scene;
-            scene.wait_until(WAIT_MAX, || scene.is_well()).await;
-            // The ledger believes good health only after a while.
-            scene.sleep_ms(2600).await;
+    /// Waits for a healthy cluster before a destructive step, as often as this seed is careful.
+    async fn take_care/*>maybe_wait_until_healthy*/(&self) {
+        if self.scenario.chance(self.care) {
+            let scenario = &self.scenario;
+            scenario.wait_until(WAIT_MAX, || scenario.is_well()).await;
+            scenario.sleep_ms(HEALTHY_WAIT_MS).await;
         }
     }
 
-    pub(super) async fn take_one(&mut self) {
+    pub(super) async fn take_one/*>take_random_step*/(&mut self) {
         let kind = self.next();
         self.take(kind).await;
     }
 
-    pub(super) async fn take(&mut self, kind: Kind) {
-        let scene = &self.scene.clone();
-        let topic = scene.any_topic();
-        let machine = &self.victim();
-        let members = scene.members();
+    /// Takes one step of this kind, on a random member or topic.
+    pub(super) async fn take/*>take_step*/(&mut self, kind: Kind) {
+        let scenario = &self.scenario.clone();
+        let topic = scenario.any_topic();
+        let node = &self.victim();
+        let members = scenario.members();
         match kind {
-            Kind::Restart => restart(scene, machine).await,
-            Kind::RestartAll => restart_all(scene).await,
-            Kind::Passing(fault) => scene.for_a_while(machine, fault),
-            Kind::Death => die(scene, machine),
+            Kind::Restart => restart(scenario, node).await,
+            Kind::RestartAll => restart_all(scenario).await,
+            Kind::Passing(fault) => scenario.for_a_while(node, fault),
+            Kind::Death => die(scenario, node),
             Kind::SmallDisk => {
-                inflict(scene, machine, Fault::SmallDisk(1100, 2000));
-                client::burst(scene, Topic::Renewed).await;
+                inflict(scenario, node, Fault::SmallDisk(1100, 2000));
+                client::burst(scenario, Topic::Renewed).await;
             }
-            Kind::Clock => set_clock(scene, machine).await,
+            Kind::Clock => set_clock(scenario, node).await,
             Kind::Flip => self.flip(topic).await,
-            Kind::LoseDisk => self.lose_disk(machine).await,
+            Kind::LoseDisk => self.lose_disk(node).await,
             Kind::LoseDisks => {
                 self.take_care().await;
-                rivals::lose_disks(
-                    scene,
-                    &members[..members.len().min(scene.one_of([1, 2, 2, 3]))],
-                    self.founders,
-                )
-                .await;
+                let count = members.len().min(scenario.one_of([1, 2, 2, 3]));
+                rivals::lose_disks(scenario, &members[..count], self.founders).await;
             }
             Kind::ReplaceAllDisks => self.replace_all_disks().await,
-            Kind::LoseFile => damage_file(scene, machine, Fault::LoseFile).await,
-            Kind::Restore => self.restore(machine).await,
+            Kind::LoseFile => damage_file(scenario, node, Fault::LoseFile).await,
+            Kind::Restore => self.restore(node).await,
             Kind::AddNode => self.grow(members.len() + 1).await,
-            Kind::RemoveNode => operator::remove_node(scene, machine, members.len() - 1).await,
+            Kind::RemoveNode => operator::remove_node(scenario, node, members.len() - 1).await,
             Kind::Replicas => {
-                let topics = scene.one_of([&Topic::ALL[..], std::slice::from_ref(&topic)]);
-                set_replicas(
-                    scene,
-                    topics,
-                    1 + scene.below(members.len() as u64) as usize,
-                )
-                .await;
+                let topics = scenario.one_of([&Topic::ALL[..], std::slice::from_ref(&topic)]);
+                let count = 1 + scenario.below(members.len() as u64) as usize;
+                set_replicas(scenario, topics, count).await;
             }
-            Kind::Move if scene.chance(600) => reassign(scene, topic).await,
+            Kind::Move if scenario.chance(600) => reassign(scenario, topic).await,
             Kind::Move => {
-                let wish = scene.one_of([NodeWish::Drained, NodeWish::Drained, NodeWish::Active]);
-                operator::run(scene, Command::SetNode(machine.id, wish)).await;
+                let state = scenario.one_of([NodeWish::Drained, NodeWish::Drained, NodeWish::Active]);
+                operator::run(scenario, Command::SetNode(node.id, state)).await;
             }
-            Kind::Retention => change_retention(scene).await,
-            Kind::EditFile => edit_file(scene, machine).await,
-            Kind::Trim => retention::trim(scene, topic).await,
+            Kind::Retention => change_retention(scenario).await,
+            Kind::EditFile => edit_file(scenario, node).await,
+            Kind::Trim => retention::trim(scenario, topic).await,
             Kind::Renew => {
-                for _ in 0..=scene.below(3) {
-                    retention::renew(scene).await;
-                    groups::commit(scene, Topic::Renewed).await;
-                    scene.sleep_ms(scene.below(1500)).await;
-                    groups::check(scene, Topic::Renewed).await;
+                for _ in 0..=scenario.below(3) {
+                    retention::renew(scenario).await;
+                    groups::commit(scenario, Topic::Renewed).await;
+                    scenario.sleep_ms(scenario.below(1500)).await;
+                    groups::check(scenario, Topic::Renewed).await;
                 }
             }
-            Kind::Finalize => retention::consider_finalizing(scene).await,
-            Kind::MayStop => stop_if_allowed(scene, machine).await,
-            Kind::Recover => recover(scene, machine).await,
+            Kind::Finalize => retention::consider_finalizing(scenario).await,
+            Kind::MayStop => stop_if_allowed(scenario, node).await,
+            Kind::Recover => recover(scenario, node).await,
             Kind::RecoverAlone => self.recover_alone().await,
         }
     }
 
+    /// Reduces the cluster to one node with `log recover`, and grows it to three again.
     async fn recover_alone(&self) {
-        let scene = &self.scene;
-        if scene.members().len() > 1 && recovery::recover_alone(scene).await {
-            scene
-                .wait_until(PATIENCE, || scene.any_serving().is_some())
+        let scenario = &self.scenario;
+        if scenario.members().len() > 1 && recovery::recover_alone(scenario).await {
+            scenario
+                .wait_until(PATIENCE, || scenario.any_serving().is_some())
                 .await;
             self.grow(3).await;
         }
     }
 
-    /// Bits flip on up to three nodes, often while the newest batches are large.
-    async fn flip(&self, topic: Topic) {
-        if !topic.is_internal() && self.scene.chance(600) {
-            client::burst(&self.scene, topic).await;
+    /// Flips bits on up to three nodes, often after a burst of large batches for `topic`.
+    async fn flip/*>flip_bits*/(&self, topic: Topic) {
+        if !topic.is_internal() && self.scenario.chance(600) {
+            client::burst(&self.scenario, topic).await;
         }
-        for _ in 0..=self.scene.below(3) {
-            damage_file(&self.scene, &self.victim(), Fault::Flip).await;
+        for _ in 0..=self.scenario.below(3) {
+            damage_file(&self.scenario, &self.victim(), Fault::Flip).await;
         }
     }
 
-    /// Mostly something else happens while the node catches up.
-    async fn lose_disk(&self, machine: &Node) {
-        let scene = &self.scene;
+    /// Restarts a node with an empty disk. Other faults often follow while it catches up.
+    async fn lose_disk(&self, node: &Node) {
+        let scenario = &self.scenario;
         self.take_care().await;
-        inflict(scene, machine, Fault::LoseDisk);
-        if scene.chance(250) {
-            return scene.start_later(machine);
+        inflict(scenario, node, Fault::LoseDisk);
+        if scenario.chance(250) {
+            return scenario.start_later(node);
         }
-        let is_heavy = scene.notes.with(|notes| notes.is_heavy);
-        if is_heavy {
-            scene.for_a_while(machine, SLOW_NETWORK);
-        } else if scene.chance(400) {
-            scene.for_a_while(machine, SLOW_DISK);
+        let has_large_data = scenario.notes.with(|notes| notes.is_heavy);
+        if has_large_data {
+            scenario.for_a_while(node, SLOW_NETWORK);
+        } else if scenario.chance(400) {
+            scenario.for_a_while(node, SLOW_DISK);
         }
-        scene.start(machine);
-        scene
-            .wait_until(WAIT_MAX, || !machine.brokers().is_empty())
+        scenario.start(node);
+        scenario
+            .wait_until(WAIT_MAX, || !node.brokers().is_empty())
             .await;
-        if scene.chance(500) {
-            scene.wait_until(PATIENCE, || machine.is_serving()).await;
+        if scenario.chance(500) {
+            scenario.wait_until(PATIENCE, || node.is_serving()).await;
         }
-        for _ in 0..scene.below(3) {
-            let longer_ms = if is_heavy { scene.below(2000) } else { 0 };
-            scene
+        for _ in 0..scenario.below(3) {
+            let extra_ms = if has_large_data { scenario.below(2000) } else { 0 };
+            scenario
                 .rt
-                .sleep(scene.any_time(300) + Duration::from_millis(longer_ms))
+                .sleep(scenario.any_time(300) + Duration::from_millis(extra_ms))
                 .await;
-            let other = if scene.chance(500) {
-                machine.clone()
+            let other = if scenario.chance(500) {
+                node.clone()
             } else {
                 self.victim()
             };
-            if scene.chance(750) {
-                restart(scene, &other).await
+            if scenario.chance(750) {
+                restart(scenario, &other).await
             } else {
-                scene.for_a_while(&other, Fault::CutOff)
+                scenario.for_a_while(&other, Fault::CutOff)
             }
         }
     }
 
+    /// Replaces the disk of each member as soon as the previous one is ready, and checks that a
+    /// ready node has its records. Gives up if one isn't ready in time.
     async fn replace_all_disks(&self) {
-        let scene = &self.scene;
+        let scenario = &self.scenario;
         self.take_care().await;
-        for machine in scene.members() {
-            inflict(scene, &machine, Fault::LoseDisk);
-            if scene.chance(500) {
-                scene.for_a_while(&machine, SLOW_DISK);
+        for node in scenario.members() {
+            inflict(scenario, &node, Fault::LoseDisk);
+            if scenario.chance(500) {
+                scenario.for_a_while(&node, SLOW_DISK);
             }
-            let sent = scene.ledger.with(|ledger| ledger.records.len() as RecordId);
-            scene.start(&machine);
-            let end = scene.rt.now() + WAIT_MAX;
-            while machine.unready().is_some() {
-                if scene.rt.now() >= end {
+            let sent_count = scenario.ledger.with(|ledger| ledger.records.len() as RecordId);
+            scenario.start(&node);
+            let deadline = scenario.rt.now() + WAIT_MAX;
+            while node.unready().is_some() {
+                if scenario.rt.now() >= deadline {
                     return;
                 }
-                scene.sleep_ms(10).await;
+                scenario.sleep_ms(10).await;
             }
-            audit::check_ready(scene, &machine, sent);
+            audit::check_ready(scenario, &node, sent_count);
         }
     }
 
-    /// Takes a backup, or puts one back, or all. Then the other nodes may lag or be away.
-    async fn restore(&mut self, machine: &Node) {
-        let scene = &self.scene.clone();
-        if self.backups.is_empty() || scene.chance(400) {
-            let is_stopped = scene.chance(700);
+    /// Backs up `node`, restores the latest backup or all of them, or does both. During a restore,
+    /// the other nodes may lag or be down.
+    async fn restore/*>back_up_or_restore*/(&mut self, node: &Node) {
+        let scenario = &self.scenario.clone();
+        if self.backups.is_empty() || scenario.chance(400) {
+            let is_stopped = scenario.chance(700);
             if is_stopped {
-                end(scene, machine).await;
+                end(scenario, node).await;
             }
-            self.backups.extend(Backup::take(scene, machine));
-            if !is_stopped && scene.chance(700) {
-                end(scene, machine).await;
+            self.backups.extend(Backup::take(scenario, node));
+            if !is_stopped && scenario.chance(700) {
+                end(scenario, node).await;
             }
-            scene.start(machine);
-            scene.wait_until(PATIENCE, || machine.is_serving()).await;
-            scene.sleep_ms(scene.below(3000)).await;
-            if scene.chance(500) {
+            scenario.start(node);
+            scenario.wait_until(PATIENCE, || node.is_serving()).await;
+            scenario.sleep_ms(scenario.below(3000)).await;
+            if scenario.chance(500) {
                 return;
             }
         }
@@ -379,21 +411,21 @@ impl Steps {
             return;
         };
         self.take_care().await;
-        let mut others = scene.members();
+        let mut others = scenario.members();
         others.retain(|other| other.id != backup.node.id);
-        if let Some(lagging) = scene.pick(&others).filter(|_| scene.chance(600)) {
+        if let Some(lagging) = scenario.pick(&others).filter(|_| scenario.chance(600)) {
             others.retain(|other| other.id != lagging.id);
-            nemesis::cut_off(scene, &[lagging]);
-            scene.sleep_ms(scene.below(3000)).await;
-            for other in others.iter().filter(|_| scene.chance(800)) {
-                restart(scene, other).await;
+            nemesis::cut_off(scenario, &[lagging]);
+            scenario.sleep_ms(scenario.below(3000)).await;
+            for other in others.iter().filter(|_| scenario.chance(800)) {
+                restart(scenario, other).await;
             }
-            nemesis::heal_links(scene);
+            nemesis::heal_links(scenario);
         }
-        let kept = scene.one_of([0, self.backups.len()]);
-        for backup in self.backups.drain(kept..).chain([backup]) {
-            backup.put_back(scene);
-            scene.start(&backup.node);
+        let kept_count = scenario.one_of([0, self.backups.len()]);
+        for backup in self.backups.drain(kept_count..).chain([backup]) {
+            backup.put_back(scenario);
+            scenario.start(&backup.node);
         }
     }
 }

@@ -6,25 +6,28 @@ use crate::cluster::nemesis::DAY_MS;
 use crate::cluster::settings;
 use crate::cluster::testbed::Testbed;
 
-/// Each topic depends on another source of the settings that decide what is kept.
+/// A topic of the workload. The topics differ in what decides how long their records are kept.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Topic {
-    /// Keeps everything for ever.
+pub(super) enum Topic/*>WorkloadTopic*/ {
+    /// Keeps all records for ever.
     Kept,
-    /// The operator lowers its retention or has it compacted, and takes that back.
+    /// Has a retention and cleanup policy that the operator changes and reverts.
     Altered,
+    /// Has the cleanup policy `compact`.
     Compacted,
-    /// Keeps records for a week, so it depends on the clocks. In half of the seeds, its leader stamps them.
+    /// Keeps records for a week, so it depends on the clocks. In half of the seeds it uses
+    /// `LogAppendTime`.
     Aged,
-    /// Has no settings of its own, and records that are a month old. So it depends on the nodes' files.
+    /// Inherits its retention and cleanup policy from the nodes' configuration files. Its records
+    /// are a month old.
     Inherited,
     /// Acknowledges records before they are flushed.
     Written,
-    /// Of the groups' coordinator.
+    /// The group coordinator's topic, `__consumer_offsets`.
     Offsets,
-    /// Of the transactions' coordinator.
+    /// The transaction coordinator's topic, `__transaction_state`.
     Transactions,
-    /// The operator deletes it, and makes it again.
+    /// Is deleted and created again by the operator.
     Renewed,
 }
 
@@ -41,6 +44,7 @@ impl Topic {
         Self::Renewed,
     ];
 
+    /// Returns the topic's name in the cluster.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Kept => "kept",
@@ -55,40 +59,44 @@ impl Topic {
         }
     }
 
-    pub(super) fn named(name: &str) -> Self {
-        let found = Self::ALL.into_iter().find(|topic| topic.name() == name);
-        found.expect("nobody makes other topics")
+    pub(super) fn named/*>from_name*/(name: &str) -> Self {
+        Self::ALL
+            .into_iter()
+            .find(|topic| topic.name() == name)
+            .expect("the workload creates no other topics")
     }
 
     pub(super) fn is_internal(self) -> bool {
         matches!(self, Self::Offsets | Self::Transactions)
     }
 
-    /// How old its records say that they are when they are sent.
-    pub(super) fn age_ms(self) -> i64 {
+    /// Returns how far producers backdate the timestamps of this topic's records.
+    pub(super) fn age_ms/*>record_age_ms*/(self) -> i64 {
         match self {
             Self::Inherited => 30 * DAY_MS,
             _ => 0,
         }
     }
 
-    pub(super) fn spec(self, bed: &Testbed, nodes: usize) -> NewTopic {
-        let keeps = "retention.ms=-1 cleanup.policy=delete";
-        let stamps = bed.one_of(["CreateTime", "LogAppendTime"]);
-        let own = match self {
+    /// Returns the request that creates the topic, with a random `segment.ms` and at most
+    /// `node_count` replicas.
+    pub(super) fn spec/*>random_spec*/(self, bed: &Testbed, node_count: usize) -> NewTopic {
+        let unlimited = "retention.ms=-1 cleanup.policy=delete";
+        let timestamp_type = bed.one_of(["CreateTime", "LogAppendTime"]);
+        let specific = match self {
             Self::Compacted => "cleanup.policy=compact".into(),
             Self::Aged => format!(
-                "retention.ms=604800000 cleanup.policy=delete message.timestamp.type={stamps}"
+                "retention.ms=604800000 cleanup.policy=delete message.timestamp.type={timestamp_type}"
             ),
             Self::Inherited => String::new(),
-            Self::Written => format!("{keeps} durability=written"),
-            _ => keeps.into(),
+            Self::Written => format!("{unlimited} durability=written"),
+            _ => unlimited.into(),
         };
         let segment_ms = bed.one_of([700, 700, 700, 60_000]) + bed.below(2500);
-        let all = format!("{own} segment.ms={segment_ms} min.cleanable.dirty.ratio=0");
-        let configs = all.split(' ').filter_map(|one| one.split_once('='));
-        let replicas = bed.one_of([1, 2, 3, 3, 3, 3, 3, 3, 3, 5]).min(nodes as i16);
-        bed.tell(format!("create {self:?} with {replicas} replicas: {all}"));
+        let config_text = format!("{specific} segment.ms={segment_ms} min.cleanable.dirty.ratio=0");
+        let configs = config_text.split(' ').filter_map(|setting| setting.split_once('='));
+        let replicas = bed.one_of([1, 2, 3, 3, 3, 3, 3, 3, 3, 5]).min(node_count as i16);
+        bed.tell(format!("create {self:?} with {replicas} replicas: {config_text}"));
         NewTopic {
             name: self.name().into(),
             partitions: Some(1),
@@ -100,22 +108,25 @@ impl Topic {
     }
 }
 
-/// What a node's configuration file says about topics without settings of their own.
+/// A node's configuration file, by its defaults for topics without settings of their own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum File {
-    /// For ever. All founders have this one.
-    Keeps,
-    /// Nothing, as the documented line that adds a node. The default is a week.
-    Silent,
+pub(super) enum File/*>NodeConfigFile*/ {
+    /// Keeps records for ever. All initial nodes have this file.
+    Keeps/*>KeepsAll*/,
+    /// Sets no retention, like the documented command that adds a node. The default is a week.
+    Silent/*>Unset*/,
+    /// Deletes records after half a second.
     Expires,
+    /// Sets the cleanup policy `compact`.
     Compacts,
 }
 
 impl File {
     pub(super) const ALL: [Self; 4] = [Self::Keeps, Self::Silent, Self::Expires, Self::Compacts];
 
+    /// Returns the file's settings as command-line flags.
     pub(super) fn flags(self) -> String {
-        let own: &[(&str, &str)] = match self {
+        let specific: &[(&str, &str)] = match self {
             Self::Keeps => &[("log.retention.ms", "-1"), ("log.cleanup.policy", "delete")],
             Self::Silent => &[],
             Self::Expires => &[("log.retention.ms", "500")],
@@ -128,6 +139,6 @@ impl File {
             ("offsets.topic.num.partitions", "1"),
             ("transaction.state.log.num.partitions", "1"),
         ];
-        settings::flags(own.iter().chain(&common))
+        settings::flags(specific.iter().chain(&common))
     }
 }

@@ -1,5 +1,7 @@
-//! Transactions of one record in [`Topic::Kept`]. Only a record that is to be committed has a mark, so a reader of
-//! committed records must never get one without.
+//! Runs transactions of one record in [`Topic::Kept`].
+//!
+//! Only a record that is to be committed has a mark. So a `read_committed` consumer must never
+//! receive a record without one.
 
 use std::time::Duration;
 
@@ -13,30 +15,31 @@ use super::marks::{self, RecordId};
 use super::scene::{PATIENCE, Scene};
 use super::topics::Topic;
 
-/// The coordinator aborts a transaction whose producer has given up.
-const ABORTED_AFTER: Duration = Duration::from_secs(4);
+/// The time after which the coordinator aborts a transaction whose producer has given up.
+const ABORTED_AFTER/*>TRANSACTION_TIMEOUT*/: Duration = Duration::from_secs(4);
 
-/// Each has a transactional id of its own. True if the coordinator has stored that id.
-pub(super) async fn transact(scene: &Scene) -> bool {
-    let within = Transactional {
-        id: scene.rt.now().0.to_string(),
+/// Runs one transaction under a new transactional id, and commits or aborts it. Returns whether the
+/// coordinator has stored the id, whatever the transaction's outcome.
+pub(super) async fn transact/*>run_transaction*/(scenario: &Scene) -> bool {
+    let config = Transactional {
+        id: scenario.rt.now().0.to_string(),
         has_epochs: true,
     };
-    let mut has_id = false;
+    let mut is_initialized = false;
     let transacting = async {
-        let (_, coordinator) = groups::coordinator(scene, Topic::Transactions).await?;
+        let (_, coordinator) = groups::coordinator(scenario, Topic::Transactions).await?;
         let producer = coordinator
-            .init_transactions(&within, ABORTED_AFTER)
+            .init_transactions(&config, ABORTED_AFTER)
             .await?
             .told
             .ok()?;
-        has_id = true;
-        let record = Record::new(Topic::Kept, scene.rt.now());
-        let id = scene
+        is_initialized = true;
+        let record = Record::new(Topic::Kept, scenario.rt.now());
+        let id = scenario
             .chance(700)
-            .then(|| scene.ledger.with(|ledger| ledger.send(record)));
-        write(scene, &producer, id).await?;
-        scene.rt.sleep(scene.any_time(1000)).await;
+            .then(|| scenario.ledger.with(|ledger| ledger.send(record)));
+        write(scenario, &producer, id).await?;
+        scenario.rt.sleep(scenario.any_time(1000)).await;
         coordinator
             .end_transaction(&producer, id.is_some())
             .await?
@@ -44,15 +47,17 @@ pub(super) async fn transact(scene: &Scene) -> bool {
             .ok()?;
         id
     };
-    if let Ok(Some(id)) = timeout(&scene.rt, PATIENCE, transacting).await {
-        scene
+    if let Ok(Some(id)) = timeout(&scenario.rt, PATIENCE, transacting).await {
+        scenario
             .ledger
             .with(|ledger| ledger.records[id as usize].is_committed = true);
     }
-    has_id
+    is_initialized
 }
 
-async fn write(scene: &Scene, producer: &Producer, id: Option<RecordId>) -> Option<()> {
+/// Writes a transaction's record, with the mark of `id` if there is one. Returns `None` without an
+/// acknowledgement.
+async fn write/*>write_record*/(scenario: &Scene, producer: &Producer, id: Option<RecordId>) -> Option<()> {
     let mut batch = BatchBuilder::new(Codec::None);
     batch.transactional().producer(ProducerState {
         id: producer.id,
@@ -61,19 +66,19 @@ async fn write(scene: &Scene, producer: &Producer, id: Option<RecordId>) -> Opti
     });
     let value = id.map(|id| marks::value(id, 0));
     batch
-        .push(scene.rt.wall(), None, value.as_deref(), &[])
+        .push(scenario.rt.wall(), None, value.as_deref(), &[])
         .expect("a small record fits");
-    let leader = scene.leader(Topic::Kept)?;
-    let connection = Connection::open(&scene.rt, leader.address()).await.ok()?;
-    let answer = connection.produce(&Produce {
+    let leader = scenario.leader(Topic::Kept)?;
+    let connection = Connection::open(&scenario.rt, leader.address()).await.ok()?;
+    let response = connection.produce(&Produce {
         acks: Acks::All,
         timeout: PATIENCE,
         within: Some(producer.within.clone()),
-        batches: vec![(scene.partition(Topic::Kept), batch.finish().freeze())],
+        batches: vec![(scenario.partition(Topic::Kept), batch.finish().freeze())],
     });
-    let offset = answer.await?.told[0].ok()?;
+    let offset = response.await?.told[0].ok()?;
     if let Some(id) = id {
-        scene
+        scenario
             .ledger
             .with(|ledger| ledger.acknowledge(id, offset, leader.id));
     }

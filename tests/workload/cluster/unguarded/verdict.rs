@@ -1,4 +1,5 @@
-//! The end of a run: the faults pass, and each partition must be served, by itself or after what health names.
+//! The final checks of a run. After the faults end, each partition must be served again, by itself
+//! or after the commands that health suggests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,288 +17,322 @@ use super::{audit, client, groups, retention};
 use crate::cluster::node::Node;
 use crate::cluster::{nemesis, operator};
 
-/// A cluster that needs no person has healed within this.
-const HEALED_WITHIN: Duration = Duration::from_secs(90);
-/// An operator who knows of a lost quorum looks at health after this.
-const COMMAND_AFTER: Duration = Duration::from_secs(16);
-/// One command may uncover the need for the next one.
-const ROUNDS_MAX: u32 = 5;
+/// The time in which a cluster must heal if it needs no operator.
+const HEALED_WITHIN/*>HEALING_TIME_MAX*/: Duration = Duration::from_secs(90);
+/// How long the operator waits after a lost quorum before following health's advice.
+const COMMAND_AFTER/*>OPERATOR_DELAY*/: Duration = Duration::from_secs(16);
+/// The most rounds of waiting and running recovery commands. One command may uncover the need for
+/// the next.
+const ROUNDS_MAX/*>RECOVERY_ROUNDS_MAX*/: u32 = 5;
 
-/// A partition that is not served, and why.
-type Unserved = (Topic, String);
+/// A topic whose partition is not served, and the reason.
+type Unserved/*>UnservedTopic*/ = (Topic, String);
 
+/// Ends all faults, checks that the cluster recovers, and returns how far it did.
+///
 /// # Panics
 /// If a property of the workload does not hold.
-pub(super) async fn judge(scene: &Scene) -> Ending {
-    make_room(scene).await;
-    nemesis::heal(scene);
-    go_on_without_the_dead(scene).await;
-    set_clocks_right(scene).await;
-    let ending = heal(scene).await;
-    if ending != Ending::Healed || scene.chance(500) {
-        return ending;
+pub(super) async fn judge/*>run_final_checks*/(scenario: &Scene) -> Ending {
+    make_room(scenario).await;
+    nemesis::heal(scenario);
+    go_on_without_the_dead(scenario).await;
+    set_clocks_right(scenario).await;
+    let outcome = heal(scenario).await;
+    if outcome != Ending::Healed || scenario.chance(500) {
+        return outcome;
     }
-    // Some harm shows only at the next start.
-    for node in scene.nodes_that(Node::is_serving) {
-        operator::stop(scene, &node).await;
-        scene.start(&node);
+    // Some damage shows only at the next start.
+    for node in scenario.nodes_that(Node::is_serving) {
+        operator::stop(scenario, &node).await;
+        scenario.start(&node);
     }
-    heal(scene).await
+    heal(scenario).await
 }
 
-async fn heal(scene: &Scene) -> Ending {
-    let mut ending = Ending::Healed;
+/// Waits for all partitions to be served, and runs the commands that health suggests for those that
+/// aren't.
+///
+/// # Panics
+/// If a partition with an intact quorum needs a command, health reports no problem for an unserved
+/// one, or the commands don't help.
+async fn heal/*>recover_cluster*/(scenario: &Scene) -> Ending {
+    let mut outcome = Ending::Healed;
     let mut topics = Topic::ALL.to_vec();
     for round in 1..=ROUNDS_MAX {
         let is_last = round == ROUNDS_MAX;
-        let unserved = wait_for(scene, &topics, is_last).await;
-        audit::check(scene);
-        let Some((_, why)) = unserved.first() else {
-            return ending;
+        let unserved = wait_for(scenario, &topics, is_last).await;
+        audit::check(scenario);
+        let Some((_, reason)) = unserved.first() else {
+            return outcome;
         };
-        assert!(!is_last, "stuck: after all commands, {why}");
-        for (topic, why) in &unserved {
+        assert!(!is_last, "stuck: after all commands, {reason}");
+        for (topic, reason) in &unserved {
             assert!(
-                may_wait(scene, *topic),
-                "unserved: a quorum's disks are intact, and {why}"
+                may_wait(scenario, *topic),
+                "unserved: a quorum's disks are intact, and {reason}"
             );
         }
-        scene.tell(format!("waits: {why}"));
-        ending = ending.max(Ending::Recovered);
-        let advice = Advice::ask(scene).await;
-        if advice.replace_contradicted(scene) {
+        scenario.tell(format!("waits: {reason}"));
+        outcome = outcome.max(Ending::Recovered);
+        let advice = Advice::ask(scenario).await;
+        if advice.replace_contradicted(scenario) {
             continue;
         }
         let is_forked =
-            scene.notes.with(|notes| notes.may_be_forked) && advice.names("log recover");
-        if is_forked || !has_controller(scene).await {
-            let may_wait = scene.ledger.with(|ledger| ledger.metadata.may_wait);
+            scenario.notes.with(|notes| notes.may_be_forked) && advice.names("log recover");
+        if is_forked || !has_controller(scenario).await {
+            let is_excused = scenario.ledger.with(|ledger| ledger.metadata.may_wait);
             assert!(
-                may_wait,
-                "stuck: a quorum of the metadata's disks is intact, and {why}"
+                is_excused,
+                "stuck: a quorum of the metadata's disks is intact, and {reason}"
             );
-            if !recovery::recover_alone(scene).await {
+            if !recovery::recover_alone(scenario).await {
                 return Ending::MetadataLost;
             }
             if !advice.names("log recover") {
-                scene
+                scenario
                     .fail("silent: the metadata has no leader, and health names no command".into());
             }
             continue;
         }
-        advice.follow(scene).await;
+        advice.follow(scenario).await;
         if round > 1 && !advice.names("cluster recover") {
-            for topic in recovery::recover_partitions(scene).await {
-                let said = advice.about(topic);
-                scene.fail(format!(
-                    "silent: a partition needs `cluster recover`, and health says only {said:?}"
-                ));
-            }
+            check_no_recovery_needed(scenario, &advice).await;
         }
-        for (topic, why) in unserved {
+        for (topic, reason) in unserved {
             assert!(
                 !advice.about(topic).is_empty(),
-                "silent: health is good, and {why}"
+                "silent: health is good, and {reason}"
             );
-            // No replica may have all records, and only salvage gets the rest.
-            if round > 2
-                && may_wait(scene, topic)
-                && scene
-                    .ledger
-                    .with(|ledger| ledger.of(topic).quorum.is_damaged())
-            {
-                check_writes(scene, topic).await;
+            // Perhaps no replica has all records, and only `log salvage` can get the rest.
+            if round > 2 && may_wait(scenario, topic) && has_corrupt_replica(scenario, topic) {
+                check_writes(scenario, topic).await;
                 topics.retain(|other| *other != topic);
-                ending = Ending::Corrupt;
+                outcome = Ending::Corrupt;
             }
         }
     }
     unreachable!("the last round ends the run")
 }
 
-fn may_wait(scene: &Scene, topic: Topic) -> bool {
-    scene
+/// Runs `cluster recover` although `advice` doesn't suggest it, and fails the seed for each
+/// partition that needed it.
+async fn check_no_recovery_needed(scenario: &Scene, advice: &Advice) {
+    for topic in recovery::recover_partitions(scenario).await {
+        let kinds = advice.about(topic);
+        scenario.fail(format!(
+            "silent: a partition needs `cluster recover`, and health reports only {kinds:?}"
+        ));
+    }
+}
+
+/// Returns whether the nemesis has deleted or changed a file of any replica of a topic.
+fn has_corrupt_replica(scenario: &Scene, topic: Topic) -> bool {
+    scenario
+        .ledger
+        .with(|ledger| ledger.of(topic).quorum.is_damaged())
+}
+
+/// Returns whether a topic may stay unavailable until the operator acts, because it or the metadata
+/// has lost its quorum.
+fn may_wait/*>may_need_operator*/(scenario: &Scene, topic: Topic) -> bool {
+    scenario
         .ledger
         .with(|ledger| ledger.metadata.may_wait || ledger.of(topic).quorum.may_wait)
 }
 
-async fn has_controller(scene: &Scene) -> bool {
+/// Returns whether a request that needs the controller succeeds within a few attempts.
+async fn has_controller(scenario: &Scene) -> bool {
     for _ in 0..5 {
-        if scene.ask(AdminRequest::ReserveProducerIds).await.is_some() {
+        if scenario.ask(AdminRequest::ReserveProducerIds).await.is_some() {
             return true;
         }
-        scene.sleep_ms(500).await;
+        scenario.sleep_ms(500).await;
     }
     false
 }
 
-/// A disk that is too small stays so. Health says to delete records, and that must free their space. The residual: "the
-/// journal's headroom is finite", and health says when it is used up.
-async fn make_room(scene: &Scene) {
+/// Deletes a topic if health reports a full disk, and checks that the disk drops its files without
+/// growing.
+///
+/// The journal's headroom is finite, so the files may stay if health reports that it is used up.
+async fn make_room/*>check_deletion_frees_space*/(scenario: &Scene) {
     let is_small = |node: &Node| node.host.disk(|disk| disk.faults.capacity_bytes.is_some());
-    if !scene.nodes.iter().any(is_small) {
+    if !scenario.nodes.iter().any(is_small) {
         return;
     }
-    scene.sleep_ms(FAULT_MS_MAX).await;
-    let advice = Advice::ask(scene).await;
-    let old = scene.key(Topic::Renewed).topic;
+    scenario.sleep_ms(FAULT_MS_MAX).await;
+    let advice = Advice::ask(scenario).await;
+    let old_topic_id = scenario.key(Topic::Renewed).topic;
     if advice
         .problems
         .iter()
-        .any(|found| found.kind == "disk_full")
-        && retention::renew(scene).await
+        .any(|finding| finding.kind == "disk_full")
+        && retention::renew(scenario).await
     {
-        let keeps = |node: &Node| {
-            is_small(node) && node.is_serving() && !files_of(&node.host, old).is_empty()
+        let keeps_files = |node: &Node| {
+            is_small(node) && node.is_serving() && !files_of(&node.host, old_topic_id).is_empty()
         };
-        if !scene
-            .wait_until(2 * COMMAND_AFTER, || !scene.nodes.iter().any(keeps))
+        if !scenario
+            .wait_until(2 * COMMAND_AFTER, || !scenario.nodes.iter().any(keeps_files))
             .await
-            && !Advice::ask(scene).await.says("headroom is used up")
+            && !Advice::ask(scenario).await.says("headroom is used up")
         {
-            scene.fail("full: a full disk keeps the files of a deleted topic".into());
+            scenario.fail("full: a full disk keeps the files of a deleted topic".into());
         }
     }
 }
 
-/// Mostly the operator corrects wrong clocks, and may restart those nodes. Then retention gets a few rounds.
-async fn set_clocks_right(scene: &Scene) {
-    let wrong = scene.nodes_that(|node| node.setup.with(|setup| setup.skew_ms != 0));
-    if wrong.is_empty() || scene.chance(250) {
+/// Corrects wrong clocks in most runs, and may restart their nodes. Then waits for a few rounds of
+/// retention.
+async fn set_clocks_right/*>correct_clocks*/(scenario: &Scene) {
+    let skewed = scenario.nodes_that(|node| node.setup.with(|setup| setup.skew_ms != 0));
+    if skewed.is_empty() || scenario.chance(250) {
         return;
     }
-    for node in &wrong {
-        nemesis::cure(scene, node, nemesis::Fault::Clock { days_max: 0 });
-        if scene.chance(700) {
-            operator::stop(scene, node).await;
-            scene.start(node);
+    for node in &skewed {
+        nemesis::cure(scenario, node, nemesis::Fault::Clock { days_max: 0 });
+        if scenario.chance(700) {
+            operator::stop(scenario, node).await;
+            scenario.start(node);
         }
     }
-    scene.sleep_ms(FAULT_MS_MAX).await;
+    scenario.sleep_ms(FAULT_MS_MAX).await;
 }
 
-/// A corrupt batch in a segment costs its own offsets. A partition with one replica goes on taking records.
-async fn check_writes(scene: &Scene, topic: Topic) {
-    let must = scene.ledger.with(|ledger| {
-        let is_led = !ledger.metadata.may_wait;
+/// Checks that a partition with one replica still accepts writes after flipped bits in records. A
+/// corrupt batch in a segment may cost only its own offsets.
+async fn check_writes/*>check_writable_despite_corruption*/(scenario: &Scene, topic: Topic) {
+    let must_accept = scenario.ledger.with(|ledger| {
+        let is_metadata_intact = !ledger.metadata.may_wait;
         let partition = ledger.of(topic);
-        is_led && !partition.quorum.may_refuse_writes && partition.assignment.members.len() == 1
+        is_metadata_intact && !partition.quorum.may_refuse_writes && partition.assignment.members.len() == 1
     });
-    if must && !topic.is_internal() && !client::send(scene, topic).await {
-        scene.fail(format!(
+    if must_accept && !topic.is_internal() && !client::send(scenario, topic).await {
+        scenario.fail(format!(
             "read only: {} takes no record after a flipped bit in a segment",
             topic.name()
         ));
     }
 }
 
-/// A machine that is dead stays so at first. Each partition that has a quorum without it must be served and repaired.
-/// Only a node with a blank disk waits for it, until the command that health names.
-async fn go_on_without_the_dead(scene: &Scene) {
-    let Some(dead) = scene.ledger.with(|ledger| ledger.dead) else {
+/// Checks that each partition with a quorum apart from the dead node is served and repaired.
+/// Afterwards the dead node may start again.
+///
+/// Only a node with a blank disk may wait for the dead one, until the operator runs the command
+/// that health suggests.
+async fn go_on_without_the_dead/*>check_without_dead_node*/(scenario: &Scene) {
+    let Some(dead) = scenario.ledger.with(|ledger| ledger.dead) else {
         return;
     };
-    let needs_not = |topic: &Topic| {
-        scene
+    let has_quorum = |topic: &Topic| {
+        scenario
             .ledger
             .with(|ledger| ledger.does_without(*topic, dead))
     };
-    let topics = Vec::from_iter(Topic::ALL.into_iter().filter(needs_not));
-    let mut unserved = wait_for(scene, &topics, true).await;
-    if !unserved.is_empty() && Advice::ask(scene).await.end_replacement(scene).await {
-        unserved = wait_for(scene, &topics, true).await;
+    let topics = Vec::from_iter(Topic::ALL.into_iter().filter(has_quorum));
+    let mut unserved = wait_for(scenario, &topics, true).await;
+    if !unserved.is_empty() && Advice::ask(scenario).await.end_replacement(scenario).await {
+        unserved = wait_for(scenario, &topics, true).await;
     }
-    if let Some((_, why)) = unserved.iter().find(|(topic, _)| needs_not(topic)) {
-        scene.fail(format!(
-            "unserved: a quorum is intact without the dead node {dead}, and {why}"
+    if let Some((_, reason)) = unserved.iter().find(|(topic, _)| has_quorum(topic)) {
+        scenario.fail(format!(
+            "unserved: a quorum is intact without the dead node {dead}, and {reason}"
         ));
     }
-    scene.ledger.with(|ledger| ledger.dead = None);
+    scenario.ledger.with(|ledger| ledger.dead = None);
 }
 
-/// Gives the partitions that are not served when the time is over.
-async fn wait_for(scene: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserved> {
-    let begin = scene.rt.now();
-    let mut left = topics.to_vec();
+/// Starts all members, and waits until the topics are served. Returns those that still aren't at
+/// the time limit.
+///
+/// The limit is short if all of them may need the operator, unless this `is_last` wait.
+async fn wait_for/*>wait_until_served*/(scenario: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserved> {
+    let started = scenario.rt.now();
+    let mut remaining = topics.to_vec();
     loop {
-        start_members(scene);
-        let waited = scene.rt.now().since(begin);
+        start_members(scenario);
+        let waited = scenario.rt.now().since(started);
         let pause = Duration::from_secs(1) + (waited / 4).min(Duration::from_secs(3));
-        scene
+        scenario
             .rt
             .sleep(pause.min(HEALED_WITHIN.saturating_sub(waited)))
             .await;
         let mut unserved = Vec::new();
-        for topic in left {
-            unserved.extend(serves(scene, topic).await.err().map(|why| (topic, why)));
+        for topic in remaining {
+            unserved.extend(serves(scenario, topic).await.err().map(|reason| (topic, reason)));
         }
-        left = unserved.iter().map(|(topic, _)| *topic).collect();
-        if left.is_empty() {
+        remaining = unserved.iter().map(|(topic, _)| *topic).collect();
+        if remaining.is_empty() {
             return unserved;
         }
-        let advice = Advice::ask(scene).await;
-        let needs_person = !is_last && left.iter().all(|topic| may_wait(scene, *topic));
-        if scene.rt.now().since(begin)
-            >= if needs_person {
-                COMMAND_AFTER
-            } else {
-                HEALED_WITHIN
-            }
-        {
-            // A partition that needs no person comes first.
-            unserved.sort_by_key(|(topic, _)| may_wait(scene, *topic));
-            let tell = |(topic, why): Unserved| {
+        let advice = Advice::ask(scenario).await;
+        let needs_operator = !is_last && remaining.iter().all(|topic| may_wait(scenario, *topic));
+        let limit = if needs_operator {
+            COMMAND_AFTER
+        } else {
+            HEALED_WITHIN
+        };
+        if scenario.rt.now().since(started) >= limit {
+            // List first the partitions that should have recovered without the operator.
+            unserved.sort_by_key(|(topic, _)| may_wait(scenario, *topic));
+            let describe = |(topic, reason): Unserved| {
                 (
                     topic,
-                    format!("{}: {why}; health: {:?}", topic.name(), advice.about(topic)),
+                    format!("{}: {reason}; health: {:?}", topic.name(), advice.about(topic)),
                 )
             };
-            return unserved.into_iter().map(tell).collect();
+            return unserved.into_iter().map(describe).collect();
         }
-        restart_after_failed_flushes(scene, &advice).await;
+        restart_after_failed_flushes(scenario, &advice).await;
     }
 }
 
-/// A flush that has failed is never repeated, so health asks for a restart.
-async fn restart_after_failed_flushes(scene: &Scene, advice: &Advice) {
-    let asking = advice
+/// Stops each node on a thin disk for which health suggests a restart, because a failed flush is
+/// never retried. The caller starts it again.
+async fn restart_after_failed_flushes/*>stop_nodes_with_failed_flush*/(scenario: &Scene, advice: &Advice) {
+    let findings = advice
         .problems
         .iter()
-        .filter(|found| found.message.contains("restart the node"));
-    for node in asking
-        .filter_map(|found| found.node)
-        .map(|id| scene.node(id))
+        .filter(|finding| finding.message.contains("restart the node"));
+    for node in findings
+        .filter_map(|finding| finding.node)
+        .map(|id| scenario.node(id))
     {
         if node.host.disk(|disk| disk.is_thin) {
-            operator::stop(scene, node).await;
+            operator::stop(scenario, node).await;
         }
     }
 }
 
-/// As a service manager does. A machine that is no member by the ledger may be one by its own metadata.
-fn start_members(scene: &Scene) {
-    for node in scene.members().iter().filter(|node| !node.is_member()) {
-        node.join(&scene.others(node));
+/// Starts all members that are down, as a service manager does. This includes each machine with
+/// data, which may be a member according to its own metadata.
+fn start_members(scenario: &Scene) {
+    for node in scenario.members().iter().filter(|node| !node.is_member()) {
+        node.join(&scenario.others(node));
     }
-    for node in [scene.members(), scene.nodes_that(|node| !node.is_blank())].concat() {
-        scene.start(&node);
+    for node in [scenario.members(), scenario.nodes_that(|node| !node.is_blank())].concat() {
+        scenario.start(&node);
     }
 }
 
-/// The partition takes a record, and each replica by itself gives all that is owed.
-async fn serves(scene: &Scene, topic: Topic) -> Result<(), String> {
-    if scene.ledger.with(|ledger| ledger.may_be_deleted(topic)) {
+/// Checks that a topic accepts a write, and that each replica by itself serves all owed records.
+///
+/// # Errors
+/// If either fails, or the partition is still moving.
+async fn serves/*>check_served*/(scenario: &Scene, topic: Topic) -> Result<(), String> {
+    if scenario.ledger.with(|ledger| ledger.may_be_deleted(topic)) {
         return Ok(());
     }
-    let (assignment, dead) = scene
+    let (assignment, dead) = scenario
         .ledger
         .with(|ledger| (ledger.of(topic).assignment.clone(), ledger.dead));
-    if !client::send(scene, topic).await {
+    if !client::send(scenario, topic).await {
         let unready = Vec::from_iter(
-            scene
+            scenario
                 .members()
                 .iter()
-                .filter_map(|m| Some((m.id.0, m.unready()?))),
+                .filter_map(|member| Some((member.id.0, member.unready()?))),
         );
         return Err(format!(
             "it takes no record; {assignment}, unready: {unready:?}"
@@ -306,53 +341,60 @@ async fn serves(scene: &Scene, topic: Topic) -> Result<(), String> {
     if assignment.replicas != assignment.target && dead.is_none() {
         return Err(format!("its move does not end; {assignment}"));
     }
-    let owed = scene
+    let owed = scenario
         .ledger
         .with(|ledger| ledger.owed(topic, Claim::UntilMoved));
     match topic {
         Topic::Transactions => return Ok(()),
-        Topic::Offsets => return has_all(scene, &owed, &groups::read(scene, &owed).await?),
-        // Followers hear of the commit with the next heartbeat.
-        _ => scene.sleep_ms(150).await,
+        Topic::Offsets => return has_all(scenario, &owed, &groups::read(scenario, &owed).await?),
+        // Followers receive the commit index with the next heartbeat.
+        _ => scenario.sleep_ms(150).await,
     }
     for node in assignment
         .replicas
         .into_iter()
-        .filter(|node| dead.is_none_or(|dead| dead != *node && !is_given_up(scene, *node)))
+        .filter(|node| dead.is_none_or(|dead| dead != *node && !is_given_up(scenario, *node)))
     {
-        let read = read_replica(scene, topic, node, &owed).await;
-        read.map_err(|why| format!("node {node} {why}"))?;
+        let read = read_replica(scenario, topic, node, &owed).await;
+        read.map_err(|reason| format!("node {node} {reason}"))?;
     }
     Ok(())
 }
 
-/// Its lost directory is being removed. These machines keep their ids, so it joins only once that has ended.
-fn is_given_up(scene: &Scene, node: NodeId) -> bool {
-    scene.node(node).is_blank() && scene.is_leaving(node)
+/// Returns whether a node has lost its directory, which is being removed from the cluster. Machines
+/// keep their ids here, so the node rejoins only after the removal.
+fn is_given_up/*>is_blank_and_leaving*/(scenario: &Scene, node: NodeId) -> bool {
+    scenario.node(node).is_blank() && scenario.is_leaving(node)
 }
 
-async fn read_replica(
-    scene: &Scene,
+/// Reads a node's replica at both isolation levels, and checks that it has the `owed` records.
+///
+/// # Errors
+/// If a read fails, or lacks records.
+async fn read_replica/*>check_replica*/(
+    scenario: &Scene,
     topic: Topic,
     node: NodeId,
     owed: &[RecordId],
 ) -> Result<(), String> {
-    let read = |isolation| client::read(scene, scene.node(node), topic, isolation);
-    // First, because it fails for an aborted record, whatever else the replica lacks.
+    let read = |isolation| client::read(scenario, scenario.node(node), topic, isolation);
+    // This read comes first, so that a visible aborted record is reported whatever else the replica
+    // lacks.
     let committed = read(Isolation::Committed).await;
-    let all = read(Isolation::Uncommitted).await?;
-    if let Some(mirror) = scene.mirror_of(topic) {
-        mirror.check(scene, scene.node(node), &all).await;
+    let records = read(Isolation::Uncommitted).await?;
+    if let Some(mirror) = scenario.mirror_of(topic) {
+        mirror.check(scenario, scenario.node(node), &records).await;
     }
-    has_all(scene, owed, &all)?;
-    let visible = scene.ledger.with(|ledger| ledger.committed(owed));
-    has_all(scene, &visible, &committed?).map_err(|why| format!("{why} for read_committed"))
+    has_all(scenario, owed, &records)?;
+    let visible = scenario.ledger.with(|ledger| ledger.committed(owed));
+    has_all(scenario, &visible, &committed?).map_err(|reason| format!("{reason} for read_committed"))
 }
 
-fn has_all(
-    scene: &Scene,
+/// Checks that a read has all `owed` records, as far as the ledger still requires them.
+fn has_all/*>check_has_owed*/(
+    scenario: &Scene,
     owed: &[RecordId],
     read: &BTreeMap<Offset, RecordId>,
 ) -> Result<(), String> {
-    scene.ledger.with(|ledger| ledger.check_read(owed, read))
+    scenario.ledger.with(|ledger| ledger.check_read(owed, read))
 }
