@@ -1,4 +1,4 @@
-//! The command line against a broker of its own: what it prints, and how it exits.
+//! Tests the output and the exit codes of the command line, against brokers that each test starts.
 
 mod administration;
 mod authority;
@@ -11,7 +11,7 @@ mod durability;
 mod encodings;
 mod failover;
 mod files;
-mod founding;
+mod founding/*>formation*/;
 mod groups;
 mod health;
 mod java_files;
@@ -59,7 +59,7 @@ mod tls;
 mod tune;
 mod turning_secure;
 mod typed;
-mod unheard;
+mod unheard/*>closed_output*/;
 mod units;
 mod unknown;
 mod until;
@@ -78,24 +78,29 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
-/// Not the clone's root: a broker that was started there has left the default data directory, which `config check` reads.
+/// The working directory of commands. The root of the clone is unsuitable: a broker that was
+/// started there leaves the default data directory behind, which `config check` reads.
 const WORKING_DIR: &str = env!("CARGO_TARGET_TMPDIR");
 
+/// A single broker process on a temporary data directory. Dropping it kills the process.
 struct Broker {
     process: Process,
+    /// The address of the Kafka listener.
     address: String,
     dir: TempDir,
 }
 
-/// Exit code, what was printed, what was complained about.
-type Ended = (i32, String, String);
+/// The exit code, standard output and standard error of a command.
+type Ended/*>CommandOutput*/ = (i32, String, String);
 
+/// Returns a loopback address with a free port.
 fn free_address() -> String {
     format!("127.0.0.1:{}", corelog_faults::free_ports())
 }
 
-/// Beside the build: what a system has for temporary files may be in memory.
-fn scratch() -> TempDir {
+/// Creates a temporary directory in the build directory, because the system's directory for
+/// temporary files may be in memory.
+fn scratch/*>scratch_dir*/() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
@@ -104,7 +109,7 @@ impl Broker {
         Self::start_with(&[])
     }
 
-    /// With more arguments.
+    /// Starts a broker with extra arguments for `corelog serve`, and waits until it is ready.
     fn start_with(arguments: &[&str]) -> Self {
         let dir = scratch();
         let address = free_address();
@@ -116,35 +121,40 @@ impl Broker {
         }
     }
 
+    /// Sends SIGTERM, waits for the exit, and returns whether the exit code is 0.
     fn stop(&mut self) -> bool {
         self.process.stop()
     }
 
+    /// Runs a `corelog` command against this broker, with `input` as its standard input.
     fn run(&self, arguments: &[&str], input: &str) -> Ended {
         run(&self.address, arguments, input)
     }
 
+    /// Runs a command that must succeed with `--format json`, and parses its output.
     fn json(&self, arguments: &[&str]) -> Value {
-        let all = [arguments, &["--format", "json"]].concat();
-        let (code, out, error) = self.run(&all, "");
+        let with_format = [arguments, &["--format", "json"]].concat();
+        let (code, out, error) = self.run(&with_format, "");
         assert_eq!(code, 0, "{arguments:?}: {error}");
         serde_json::from_str(&out).unwrap()
     }
 }
 
-/// Starts a broker and waits until it says what to try.
+/// Starts a broker on the data directory `dir`, and waits until it is ready.
 fn serve(dir: &Path, address: &str, arguments: &[&str]) -> Process {
     let serve = Serve::new(BINARY).kafka(address).args(arguments).data(dir);
-    // It is meant for the tests, and a broker would take it for a setting.
+    // This variable is meant for the tests, but a broker would read it as a setting.
     serve.with(|c| c.env_remove("CORELOG_REWRITE")).start()
 }
 
+/// Runs a `corelog` command against the broker at `address`, with `input` as its standard input.
 fn run(address: &str, arguments: &[&str], input: &str) -> Ended {
     run_with_bytes(address, arguments, input.as_bytes())
 }
 
+/// Runs a command like [`run`], with input that need not be UTF-8.
 fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> Ended {
-    // What waits for something that doesn't come fails this test, and holds up no other.
+    // With the timeout, a command that hangs fails its own test and does not block the others.
     let mut process = Command::new("timeout")
         .args(["300", BINARY])
         .current_dir(WORKING_DIR)
@@ -156,23 +166,24 @@ fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> Ended {
         .spawn()
         .unwrap();
     let mut stdin = process.stdin.take().unwrap();
-    // Beside the output: a command that says something of each line stops reading when nobody listens.
-    let ended = std::thread::scope(|scope| {
+    // Write the input while the output is being read. A command that prints something for each
+    // input line stops reading once its output pipe is full.
+    let output = std::thread::scope(|scope| {
         // A command that fails at once reads nothing.
         scope.spawn(move || drop(stdin.write_all(input)));
         process.wait_with_output().unwrap()
     });
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (
-        ended.status.code().unwrap(),
-        text(ended.stdout),
-        text(ended.stderr),
+        output.status.code().unwrap(),
+        text(output.stdout),
+        text(output.stderr),
     )
 }
 
-/// As README says it: nothing but `serve`, twice.
+/// Runs `serve` without `--data`, as the README does, twice.
 #[test]
-fn a_data_directory_is_made_where_one_stands() {
+fn a_data_directory_is_made_where_one_stands/*>the_default_data_directory_is_in_the_working_directory*/() {
     let dir = scratch();
     for _ in 0..2 {
         let serve = Serve::new(BINARY).any_cores();
@@ -188,8 +199,8 @@ fn a_data_directory_is_made_where_one_stands() {
 #[test]
 fn records_go_in_and_come_out() {
     let mut broker = Broker::start();
-    let made = broker.run(&["topic", "create", "orders", "-p", "3"], "");
-    assert_eq!((made.0, made.1.as_str()), (0, "Created topic orders\n"));
+    let created = broker.run(&["topic", "create", "orders", "-p", "3"], "");
+    assert_eq!((created.0, created.1.as_str()), (0, "Created topic orders\n"));
     let produce = ["produce", "orders", "-f", "%k:%v\\n", "-H", "from:test"];
     let (code, out, _) = broker.run(
         &[&produce[..], &["-p", "1", "-z", "zstd"]].concat(),
@@ -201,9 +212,9 @@ fn records_go_in_and_come_out() {
     let tombstone = broker.run(&["produce", "orders", "-k", "a", "-p", "1", "-Z"], "\n");
     assert_eq!(tombstone.0, 0);
     let consume = ["consume", "orders", "-e", "-f", "%t/%p/%o %k=%v (%V) %h\\n"];
-    let all = "orders/1/0 a=1 (1) from=test\norders/1/1 b=2 (1) from=test\norders/1/2 a= (-1) \n";
-    assert_eq!(broker.run(&consume, "").1, all);
-    let places = [
+    let expected = "orders/1/0 a=1 (1) from=test\norders/1/1 b=2 (1) from=test\norders/1/2 a= (-1) \n";
+    assert_eq!(broker.run(&consume, "").1, expected);
+    let starts = [
         ("start", 3),
         ("1", 2),
         ("+2", 1),
@@ -212,17 +223,17 @@ fn records_go_in_and_come_out() {
         ("@-1h", 3),
         ("1:2", 1),
     ];
-    for (place, count) in places {
-        let read = broker.run(&["consume", "orders", "-e", "-o", place, "-p", "1"], "");
-        assert_eq!((read.0, read.1.lines().count()), (0, count), "{place}");
+    for (start, count) in starts {
+        let read = broker.run(&["consume", "orders", "-e", "-o", start, "-p", "1"], "");
+        assert_eq!((read.0, read.1.lines().count()), (0, count), "{start}");
     }
     let record = broker.json(&["consume", "orders", "-n", "1", "-o", "1", "-p", "1"]);
     assert_eq!(record["key"], "b");
     assert_eq!(record["headers"][0]["value"], "test");
     assert!(broker.stop(), "a broker that is asked to stop exits with 0");
-    let again = serve(broker.dir.path(), &broker.address, &[]);
-    broker.process = again;
-    assert_eq!(broker.run(&consume, "").1, all);
+    let restarted = serve(broker.dir.path(), &broker.address, &[]);
+    broker.process = restarted;
+    assert_eq!(broker.run(&consume, "").1, expected);
 }
 
 #[test]
@@ -293,8 +304,8 @@ fn a_group_reads_goes_on_is_moved_and_deleted() {
     assert_eq!(read("1"), "a\n");
     assert_eq!(read("2"), "b\nc\n");
     let groups = broker.json(&["group", "list"]);
-    let found = (&groups[0]["group"], &groups[0]["type"], &groups[0]["state"]);
-    assert_eq!(found, (&"g".into(), &"consumer".into(), &"Empty".into()));
+    let summary = (&groups[0]["group"], &groups[0]["type"], &groups[0]["state"]);
+    assert_eq!(summary, (&"g".into(), &"consumer".into(), &"Empty".into()));
     let described = broker.json(&["group", "describe", "g"]);
     assert_eq!(described[0]["total_lag"], 1);
     assert_eq!(described[0]["partitions"][0]["committed"], 3);
@@ -319,10 +330,10 @@ fn a_group_reads_goes_on_is_moved_and_deleted() {
 fn errors_have_a_code_and_a_next_step() {
     let broker = Broker::start();
     assert_eq!(broker.run(&["topic", "create", "there"], "").0, 0);
-    let check = |arguments: &[&str], input: &str, code: i32, says: &str| {
-        let (found, _, error) = broker.run(arguments, input);
-        assert_eq!(found, code, "{arguments:?}: {error}");
-        assert!(error.contains(says), "{arguments:?}: {error}");
+    let check = |arguments: &[&str], input: &str, code: i32, message: &str| {
+        let (exit_code, _, error) = broker.run(arguments, input);
+        assert_eq!(exit_code, code, "{arguments:?}: {error}");
+        assert!(error.contains(message), "{arguments:?}: {error}");
     };
     check(
         &["topic", "create", "there"],
@@ -363,8 +374,8 @@ fn errors_have_a_code_and_a_next_step() {
     check(&["topic", "alter", "there"], "", 2, "--set KEY=VALUE");
     let alter = ["topic", "alter", "nowhere", "--set", "retention.ms=1"];
     until::without_retries(|| check(&alter, "", 1, "corelog topic list"));
-    let nobody = free_address();
-    let (code, _, error) = run(&nobody, &["cluster", "info"], "");
+    let unused_address = free_address();
+    let (code, _, error) = run(&unused_address, &["cluster", "info"], "");
     assert_eq!(code, 3);
     assert!(error.contains("corelog serve"), "{error}");
     let upgrade = broker.json(&["cluster", "upgrade"]);
@@ -375,7 +386,7 @@ fn errors_have_a_code_and_a_next_step() {
 }
 
 #[test]
-fn verify_names_damage_in_a_stopped_node() {
+fn verify_names_damage_in_a_stopped_node/*>verify_reports_corruption_in_a_stopped_node*/() {
     let mut broker = Broker::start();
     let small = ["topic", "create", "logs", "-c", "segment.bytes=1048576"];
     assert_eq!(broker.run(&small, "").0, 0);
@@ -389,8 +400,8 @@ fn verify_names_damage_in_a_stopped_node() {
     assert!(broker.stop());
     let (code, out, _) = broker.run(&verify, "");
     assert_eq!((code, out.as_str()), (0, "no corruption found\n"));
-    let folder = broker.dir.path().join("topics");
-    let topic = fs::read_dir(folder)
+    let topics_dir = broker.dir.path().join("topics");
+    let topic = fs::read_dir(topics_dir)
         .unwrap()
         .next()
         .unwrap()
@@ -412,14 +423,14 @@ fn verify_names_damage_in_a_stopped_node() {
         out.contains(segment.to_str().unwrap()) && out.contains("offsets"),
         "{out}"
     );
-    let copies = broker.dir.path().join("copies");
-    let salvage = ["log", "salvage", &dir, copies.to_str().unwrap()];
+    let salvage_dir = broker.dir.path().join("copies");
+    let salvage = ["log", "salvage", &dir, salvage_dir.to_str().unwrap()];
     let (code, out, _) = broker.run(&salvage, "");
     assert!(code == 0 && out.contains(", lost "), "{out}");
-    assert_eq!(broker.run(&salvage, "").0, 2, "the folder exists");
+    assert_eq!(broker.run(&salvage, "").0, 2, "the directory exists");
 }
 
-/// Through the whole broker: what is produced, compacted in the background, and read.
+/// Tests compaction end to end: records are produced, compacted in the background, and consumed.
 #[test]
 fn a_compacted_topic_keeps_the_last_of_each_key() {
     let broker = Broker::start();
@@ -444,18 +455,18 @@ fn a_compacted_topic_keeps_the_last_of_each_key() {
         let read = ["consume", "kv", "--exit-at-end", "-f", "%o %k %v\n"];
         let (code, out, error) = broker.run(&read, "");
         assert_eq!(code, 0, "{error}");
-        let mut last = BTreeMap::new();
-        let mut before = -1;
+        let mut last_offsets = BTreeMap::new();
+        let mut previous_offset = -1;
         for line in out.lines() {
             let mut words = line.split(' ');
             let offset: i64 = words.next().unwrap().parse().unwrap();
-            assert!(offset > before, "offsets ascend");
-            before = offset;
-            last.insert(words.next().unwrap().to_owned(), offset);
+            assert!(offset > previous_offset, "offsets ascend");
+            previous_offset = offset;
+            last_offsets.insert(words.next().unwrap().to_owned(), offset);
         }
-        // Whatever was compacted so far: the last of each key, at its own offset.
+        // However far compaction has got, the last record of each key keeps its offset.
         let expected = (11_900..12_000).map(|n| (format!("k{}", n % 100), n));
-        assert_eq!(last, expected.collect());
+        assert_eq!(last_offsets, expected.collect());
         let compacted = out.lines().count() < 6_000;
         if compacted {
             return;

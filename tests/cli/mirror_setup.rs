@@ -5,26 +5,30 @@ use tempfile::NamedTempFile;
 use super::until::{WAIT_MAX, until, until_it, until_json};
 use super::*;
 
-pub(super) struct Pair {
+/// The source and the destination of a mirror, each a single broker.
+pub(super) struct Pair/*>ClusterPair*/ {
     pub(super) source: Broker,
     pub(super) destination: Broker,
-    /// The path to give with `--source`.
-    pub(super) file: String,
+    /// The path of the client properties file to pass with `--source`.
+    pub(super) file/*>source_properties*/: String,
     dir: TempDir,
 }
 
-/// A `mirror run`. It is killed when dropped.
-pub(super) struct Mirror {
+/// A running `corelog mirror run`. Dropping it kills the process.
+pub(super) struct Mirror/*>MirrorProcess*/ {
     pub(super) process: Process,
+    /// The file that receives the standard error of the process.
     log: NamedTempFile,
 }
 
 impl Pair {
+    /// Starts both brokers, but no mirror.
     pub(super) fn start() -> Self {
         Self::of(Broker::start(), Broker::start())
     }
 
-    pub(super) fn of(source: Broker, destination: Broker) -> Self {
+    /// Pairs two running brokers, and writes the properties file for `--source`.
+    pub(super) fn of/*>new*/(source: Broker, destination: Broker) -> Self {
         let dir = scratch();
         let file = format!("{}/source.properties", dir.path().display());
         fs::write(&file, format!("bootstrap.servers={}\n", source.address)).unwrap();
@@ -36,13 +40,13 @@ impl Pair {
         }
     }
 
-    /// Starts `mirror run` with more arguments, among them `--topics`.
-    pub(super) fn mirror(&self, arguments: &[&str]) -> Mirror {
+    /// Starts `mirror run` with extra arguments, which include `--topics`.
+    pub(super) fn mirror/*>start_mirror*/(&self, arguments: &[&str]) -> Mirror {
         self.mirror_to(&self.destination.address, arguments)
     }
 
-    /// With another destination than that of the pair.
-    pub(super) fn mirror_to(&self, brokers: &str, arguments: &[&str]) -> Mirror {
+    /// Starts `mirror run` with `brokers` as its destination, instead of the pair's.
+    pub(super) fn mirror_to/*>start_mirror_to*/(&self, brokers: &str, arguments: &[&str]) -> Mirror {
         let log = NamedTempFile::new_in(self.dir.path()).unwrap();
         let child = Command::new(BINARY)
             .args(["mirror", "run", "--source", &self.file, "-b", brokers])
@@ -55,12 +59,12 @@ impl Pair {
         }
     }
 
-    /// Waits until the topic has the same partitions and ends on both sides.
+    /// Waits until the topic has the same partitions and high watermarks on both sides.
     #[track_caller]
-    pub(super) fn until_equal(&self, topic: &str) {
-        let ends = |broker| offsets(broker, topic, "high_watermark");
+    pub(super) fn until_equal/*>until_caught_up*/(&self, topic: &str) {
+        let high_watermarks = |broker| offsets(broker, topic, "high_watermark");
         let deadline = Instant::now() + WAIT_MAX;
-        while ends(&self.source) != ends(&self.destination) {
+        while high_watermarks(&self.source) != high_watermarks(&self.destination) {
             assert!(
                 Instant::now() < deadline,
                 "{:?}",
@@ -70,15 +74,15 @@ impl Pair {
         }
     }
 
-    /// Waits until the topic's row of `mirror status` is as wanted, and gives it.
+    /// Waits until the topic's row of `mirror status` meets `condition`, and returns the row.
     #[track_caller]
-    pub(super) fn until_status(&self, topic: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    pub(super) fn until_status(&self, topic: &str, condition: impl Fn(&Value) -> bool) -> Value {
         let row =
             |out: &str| serde_json::from_str::<Value>(out).unwrap_or_default()["topics"][0].clone();
         let command = ["mirror", "status", topic, "--format", "json"];
         row(
             &until_it(&self.destination.address, &command, |(_, out, _)| {
-                holds(&row(out))
+                condition(&row(out))
             })
             .1,
         )
@@ -86,45 +90,48 @@ impl Pair {
 }
 
 impl Mirror {
+    /// Returns what the process has logged so far.
     pub(super) fn log(&self) -> String {
         fs::read_to_string(self.log.path()).unwrap()
     }
 
+    /// Waits until the log contains `text`.
     #[track_caller]
-    pub(super) fn until_it_says(&self, words: &str) {
+    pub(super) fn until_it_says/*>until_logged*/(&self, text: &str) {
         let deadline = Instant::now() + WAIT_MAX;
-        while !self.log().contains(words) {
-            assert!(Instant::now() < deadline, "{words}: {}", self.log());
+        while !self.log().contains(text) {
+            assert!(Instant::now() < deadline, "{text}: {}", self.log());
             poll_pause();
         }
     }
 }
 
-/// Runs a command that must succeed, and gives what it prints.
+/// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
-pub(super) fn ok(broker: &Broker, arguments: &[&str], input: &str) -> String {
+pub(super) fn ok/*>run_ok*/(broker: &Broker, arguments: &[&str], input: &str) -> String {
     let (code, out, error) = broker.run(arguments, input);
     assert_eq!(code, 0, "{arguments:?}: {error}");
     out
 }
 
-/// Each partition's `high_watermark` or `log_start_offset`, once the topic exists.
+/// Waits until the topic exists, and returns one offset per partition. `key` is `high_watermark` or
+/// `log_start_offset`.
 #[track_caller]
-pub(super) fn offsets(broker: &Broker, topic: &str, key: &str) -> Vec<i64> {
+pub(super) fn offsets/*>partition_offsets*/(broker: &Broker, topic: &str, key: &str) -> Vec<i64> {
     let read = |described: &Value| -> Option<Vec<i64>> {
         let partitions = described[0]["partitions"].as_array()?;
-        partitions.iter().map(|of| of[key].as_i64()).collect()
+        partitions.iter().map(|partition| partition[key].as_i64()).collect()
     };
     let command = ["topic", "describe", topic];
-    read(&until_json(&broker.address, &command, |all| {
-        read(all).is_some()
+    read(&until_json(&broker.address, &command, |description| {
+        read(description).is_some()
     }))
     .unwrap()
 }
 
-/// The committed records as `PARTITION/OFFSET VALUE`, sorted as text.
+/// Returns the topic's committed records as `PARTITION/OFFSET VALUE`, sorted as text.
 #[track_caller]
-pub(super) fn records(broker: &Broker, topic: &str) -> Vec<String> {
+pub(super) fn records/*>committed_records*/(broker: &Broker, topic: &str) -> Vec<String> {
     let command = [
         "consume",
         topic,

@@ -8,16 +8,21 @@ use corelog_faults::Secured;
 use super::until::WAIT_MAX;
 use super::*;
 
+/// A single broker with TLS and SASL, in a temporary directory.
 pub(super) struct SecureNode {
-    /// It ends before its directory is removed.
+    /// The broker process. It is declared before `dir`, so it is killed before its files are
+    /// removed.
     pub(super) process: Process,
+    /// The address of the Kafka listener.
     pub(super) address: String,
+    /// The address of the native listener.
     pub(super) native: String,
     secured: Secured,
     dir: TempDir,
 }
 
 impl SecureNode {
+    /// Starts a broker with extra arguments, and waits until its administrator can log in.
     pub(super) fn start(arguments: &[&str]) -> Self {
         let dir = scratch();
         let address = free_address();
@@ -48,66 +53,72 @@ impl SecureNode {
         node
     }
 
-    pub(super) fn security(&self) -> &Path {
+    /// Returns the directory that `corelog security init` has filled.
+    pub(super) fn security/*>security_dir*/(&self) -> &Path {
         self.secured.dir()
     }
 
-    /// In the directory in which commands run, which is also their user's home.
+    /// Returns the path of `name` in the working directory of commands, which is also their `HOME`.
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// Runs a command line as somebody who may read the node's security directory. Its input is the file `input`.
+    /// Runs a command line as a user who may read the node's security directory. The file `input`
+    /// is its standard input, if that file exists.
     pub(super) fn run(&self, line: &str) -> Ended {
         let mut command = Command::new("timeout");
         command.args(["300", BINARY]).args(line.split(' '));
         command.env_clear().env("HOME", self.dir.path());
         command.env("CORELOG_SECURITY__DIR", self.security());
         command.stdin(File::open(self.path("input")).map_or_else(|_| Stdio::null(), Stdio::from));
-        let ended = command.current_dir(self.dir.path()).output().unwrap();
+        let output = command.current_dir(self.dir.path()).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
         (
-            ended.status.code().unwrap(),
-            text(ended.stdout),
-            text(ended.stderr),
+            output.status.code().unwrap(),
+            text(output.stdout),
+            text(output.stderr),
         )
     }
 
+    /// Repeats a command until its output meets `condition`, and returns that output.
     #[track_caller]
-    pub(super) fn until(&self, line: &str, holds: impl Fn(&Ended) -> bool) -> Ended {
+    pub(super) fn until/*>run_until*/(&self, line: &str, condition: impl Fn(&Ended) -> bool) -> Ended {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
-            let ended = self.run(line);
-            if holds(&ended) {
-                return ended;
+            let output = self.run(line);
+            if condition(&output) {
+                return output;
             }
-            assert!(Instant::now() < deadline, "{line}: {ended:?}");
+            assert!(Instant::now() < deadline, "{line}: {output:?}");
             poll_pause();
         }
     }
 
-    /// What a command prints that succeeds.
+    /// Runs a command that must succeed, and returns its standard output.
     #[track_caller]
-    pub(super) fn ok(&self, line: &str) -> String {
+    pub(super) fn ok/*>run_ok*/(&self, line: &str) -> String {
         let (code, out, error) = self.run(line);
         assert_eq!(code, 0, "{line}: {out}{error}");
         out
     }
 
+    /// Runs a command that must succeed with `--format json`, and parses its output.
     #[track_caller]
     pub(super) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.ok(&format!("{line} --format json"))).unwrap()
     }
 
-    /// The command ends with this code and says all these words, before the 30 s for which a client would try again.
+    /// Asserts that the command exits with `expected_code` and prints all `words` to standard
+    /// error. It must do so before the 30 s for which a client would retry.
     #[track_caller]
-    pub(super) fn fails(&self, line: &str, expected: i32, words: &[&str]) {
+    pub(super) fn fails/*>assert_fails*/(&self, line: &str, expected_code: i32, words: &[&str]) {
         let (code, out, error) = super::until::without_retries(|| self.run(line));
-        let says_all = words.iter().all(|word| error.contains(word));
-        assert!(code == expected && says_all, "{line}: {code}: {out}{error}");
+        let has_all_words = words.iter().all(|word| error.contains(word));
+        assert!(code == expected_code && has_all_words, "{line}: {code}: {out}{error}");
     }
 
-    /// Creates a user, and keeps its settings in `NAME.java` and `NAME.librdkafka`. Gives its password.
+    /// Creates a user, and returns its password. Writes the user's client settings to `NAME.java`
+    /// and `NAME.librdkafka`.
     pub(super) fn create_user(&self, name: &str) -> String {
         let created = self.json(&format!("user create {name}"));
         for client in ["java", "librdkafka"] {
@@ -117,12 +128,13 @@ impl SecureNode {
         created["password"].as_str().unwrap().to_owned()
     }
 
-    /// The files of the log, the audit log and the data directory that have this text.
-    pub(super) fn files_with(&self, text: &str) -> String {
+    /// Lists the files that contain `text`, one per line. Searches the broker's log, the audit log
+    /// and the data directory.
+    pub(super) fn files_with/*>files_containing*/(&self, text: &str) -> String {
         let mut grep = Command::new("grep");
         grep.args(["-rlaF", "-e", text, "log", "data"]);
-        let found = grep.current_dir(self.dir.path()).output().unwrap();
-        assert!(found.stderr.is_empty(), "{found:?}");
-        String::from_utf8(found.stdout).unwrap()
+        let output = grep.current_dir(self.dir.path()).output().unwrap();
+        assert!(output.stderr.is_empty(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
     }
 }

@@ -1,56 +1,56 @@
-//! Commands that are repeated until the cluster has come to what a test waits for.
+//! Repeats commands until the cluster reaches the state that a test waits for.
 
 use super::*;
 
-/// Ample on a busy machine; nothing waits for it to pass.
+/// The timeout of each wait. It is ample on a busy machine, and a passing test never reaches it.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// Runs a command until it succeeds. Gives what it prints.
+/// Repeats a command until it succeeds, and returns its standard output.
 #[track_caller]
-pub(super) fn until(address: &str, command: &[&str]) -> String {
+pub(super) fn until/*>until_success*/(address: &str, command: &[&str]) -> String {
     until_it(address, command, |(code, ..)| *code == 0).1
 }
 
-/// Runs a command until it ends as wanted.
+/// Repeats a command until its output meets `condition`, and returns that output.
 #[track_caller]
-pub(super) fn until_it(address: &str, command: &[&str], holds: impl Fn(&Ended) -> bool) -> Ended {
+pub(super) fn until_it/*>until_output*/(address: &str, command: &[&str], condition: impl Fn(&Ended) -> bool) -> Ended {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
-        let ended = run(address, command, "");
-        if holds(&ended) {
-            return ended;
+        let output = run(address, command, "");
+        if condition(&output) {
+            return output;
         }
-        let (code, out, why) = ended;
-        assert!(Instant::now() < deadline, "{command:?}: {code}: {out}{why}");
+        let (code, out, error) = output;
+        assert!(Instant::now() < deadline, "{command:?}: {code}: {out}{error}");
         poll_pause();
     }
 }
 
-/// Runs a command until it succeeds. Gives what it prints with `--format json`.
+/// Repeats a command with `--format json` until it succeeds, and parses its output.
 #[track_caller]
 pub(super) fn json(address: &str, command: &[&str]) -> Value {
     until_json(address, command, |_| true)
 }
 
-/// Runs a command until it succeeds, and prints what is wanted.
+/// Repeats a command with `--format json` until it succeeds and its output meets `condition`.
 #[track_caller]
-pub(super) fn until_json(address: &str, command: &[&str], holds: impl Fn(&Value) -> bool) -> Value {
+pub(super) fn until_json(address: &str, command: &[&str], condition: impl Fn(&Value) -> bool) -> Value {
     let command = [command, &["--format", "json"]].concat();
     let parse = |out: &str| serde_json::from_str(out).unwrap();
-    let is_wanted = |(code, out, _): &Ended| *code == 0 && holds(&parse(out));
+    let is_wanted = |(code, out, _): &Ended| *code == 0 && condition(&parse(out));
     parse(&until_it(address, &command, is_wanted).1)
 }
 
-/// Runs a command that fails without the 30 s for which a client tries again. One that does try again takes that long
-/// each time, so a slow run is repeated.
+/// Runs a command, and asserts that it ends well before the 30 s for which a client retries. A slow
+/// run is repeated, because a command that does retry is slow every time.
 #[track_caller]
 pub(super) fn without_retries<T>(command: impl Fn() -> T) -> T {
     for _ in 0..3 {
         let start = Instant::now();
-        let ended = command();
+        let output = command();
         if start.elapsed() < Duration::from_secs(25) {
-            return ended;
+            return output;
         }
     }
-    panic!("the command tries again");
+    panic!("the command retries instead of failing at once");
 }

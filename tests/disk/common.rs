@@ -1,4 +1,4 @@
-//! What the tests of a log on a real file system share.
+//! Helpers for the tests of a log on a real file system.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -15,12 +15,12 @@ pub(crate) const GROUP: GroupId = GroupId(7);
 pub(crate) const TOPIC: TopicId = TopicId([3; 16]);
 pub(crate) const PARTITION: PartitionIndex = PartitionIndex(2);
 
-/// Runs the body on one core of the ring, with a folder of its own.
-pub(crate) fn in_folder<F: Future<Output = ()> + 'static>(
+/// Runs `body` on one core of the io_uring runtime, with a new temporary directory.
+pub(crate) fn in_folder/*>in_temp_dir*/<F: Future<Output = ()> + 'static>(
     body: impl Fn(Runtime, PathBuf) -> F + Send + Sync + 'static,
 ) {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let path = folder.path().to_path_buf();
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = dir.path().to_path_buf();
     let (sender, receiver) = mpsc::channel();
     let plan = CorePlan {
         core: CoreId(0),
@@ -40,10 +40,10 @@ pub(crate) fn in_folder<F: Future<Output = ()> + 'static>(
         },
     );
     cores.expect("io_uring is allowed here").join();
-    receiver.recv().expect("the body came to its end");
+    receiver.recv().expect("the test body ran to completion");
 }
 
-/// Runs the body in simulated time, on a simulated disk: for verdicts on time or on free space.
+/// Runs `body` in simulated time on a simulated disk, for assertions about time or free space.
 pub(crate) fn in_simulation<F: Future<Output = ()> + 'static>(
     body: impl FnOnce(Runtime, PathBuf) -> F,
 ) {
@@ -53,12 +53,12 @@ pub(crate) fn in_simulation<F: Future<Output = ()> + 'static>(
     sim.shut_down();
 }
 
-/// A pause between two looks at what a test waits for.
+/// Sleeps between two polls of a condition.
 pub(crate) async fn poll_pause(rt: &Runtime) {
     rt.sleep(std::time::Duration::from_millis(1)).await;
 }
 
-/// Small journals, and cycles of so many bytes.
+/// Returns log options with small journal files, and settle cycles of `settle_bytes`.
 pub(crate) fn options(dir: &Path, settle_bytes: u64) -> Options {
     Options {
         dir: dir.to_path_buf(),
@@ -74,15 +74,16 @@ pub(crate) fn options(dir: &Path, settle_bytes: u64) -> Options {
     }
 }
 
-/// An entry of term 1 with a batch of so many records, as each before it is.
-pub(crate) fn batch_entry(index: u64, records: i64, batch: impl FnOnce(i64) -> Bytes) -> Entry {
-    let base = (index - 1) as i64 * records;
+/// Builds the batch entry at `index` in term 1, for a log in which every entry has `record_count`
+/// records. `build_batch` gets the base offset.
+pub(crate) fn batch_entry(index: u64, record_count: i64, build_batch: impl FnOnce(i64) -> Bytes) -> Entry {
+    let base_offset = (index - 1) as i64 * record_count;
     Entry {
         index: LogIndex(index),
         term: Term(1),
         kind: EntryKind::Batch,
-        base_offset: Offset(base),
-        next_offset: Offset(base + records),
-        data: batch(base),
+        base_offset: Offset(base_offset),
+        next_offset: Offset(base_offset + record_count),
+        data: build_batch(base_offset),
     }
 }

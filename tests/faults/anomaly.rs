@@ -1,45 +1,48 @@
-//! What a run has found, counted by name.
+//! The anomalies that a run has found, counted by kind.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub use corelog_history::Kind as Name;
+pub use corelog_history::Kind as AnomalyKind;
 
-/// One finding, in words.
+/// One violation of a checked property.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Anomaly {
-    pub name: Name,
-    pub what: String,
+    pub name/*>kind*/: AnomalyKind,
+    pub what/*>details*/: String,
 }
 
-/// Findings: all are counted, the first of each name are kept in words.
+/// Counts anomalies by kind, and keeps the details of the first few of each kind.
 #[derive(Clone, Default, Debug)]
 pub struct Anomalies {
-    counts: BTreeMap<Name, u64>,
+    counts: BTreeMap<AnomalyKind, u64>,
     examples: Vec<Anomaly>,
 }
 
+/// The number of anomalies per kind whose details are kept.
 const EXAMPLES_MAX: u64 = 10;
 
 impl Anomalies {
-    pub fn add(&mut self, name: Name, what: impl FnOnce() -> String) {
-        let count = self.counts.entry(name).or_default();
+    /// Counts an anomaly. Calls `details` only if the anomaly is kept as an example.
+    pub fn add(&mut self, kind: AnomalyKind, details: impl FnOnce() -> String) {
+        let count = self.counts.entry(kind).or_default();
         *count += 1;
         if *count <= EXAMPLES_MAX {
-            let what = what();
-            self.examples.push(Anomaly { name, what });
+            let details = details();
+            self.examples.push(Anomaly { name: kind, what: details });
         }
     }
 
-    pub fn absorb(&mut self, other: &Anomalies) {
-        for (name, count) in &other.counts {
-            *self.counts.entry(*name).or_default() += count;
+    /// Adds the counts and examples of `other`.
+    pub fn absorb/*>merge*/(&mut self, other: &Anomalies) {
+        for (kind, count) in &other.counts {
+            *self.counts.entry(*kind).or_default() += count;
         }
         self.examples.extend(other.examples.iter().cloned());
     }
 
-    pub fn count(&self, name: Name) -> u64 {
-        self.counts.get(&name).copied().unwrap_or(0)
+    pub fn count(&self, kind: AnomalyKind) -> u64 {
+        self.counts.get(&kind).copied().unwrap_or(0)
     }
 
     pub fn total(&self) -> u64 {
@@ -50,7 +53,8 @@ impl Anomalies {
         self.counts.is_empty()
     }
 
-    pub fn names(&self) -> Vec<Name> {
+    /// Returns the kinds that have occurred at least once.
+    pub fn names/*>kinds*/(&self) -> Vec<AnomalyKind> {
         self.counts.keys().copied().collect()
     }
 }
@@ -60,8 +64,8 @@ impl fmt::Display for Anomalies {
         for anomaly in &self.examples {
             writeln!(f, "  {}: {}", anomaly.name.name(), anomaly.what)?;
         }
-        for (name, count) in &self.counts {
-            writeln!(f, "  {} × {}", count, name.name())?;
+        for (kind, count) in &self.counts {
+            writeln!(f, "  {} × {}", count, kind.name())?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The process under test.
+//! Starts, signals and stops the broker process under test.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
@@ -11,53 +11,58 @@ use tokio::time::timeout;
 
 use crate::{Process, Serve};
 
-/// How long a start or a drain may take.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// How long the process may take to start, to drain, or to die after SIGKILL.
+const PATIENCE/*>PROCESS_TIMEOUT*/: Duration = Duration::from_secs(40);
+/// The unit of `/proc/PID/statm`.
+const PAGE_BYTES: u64 = 4096;
 
-/// How the broker is started.
+/// The binary, addresses and settings with which a broker is started.
 #[derive(Clone, Debug)]
-pub struct Setup {
+pub struct Setup/*>BrokerSetup*/ {
     pub binary: PathBuf,
-    pub data: PathBuf,
-    /// The address of this host that it listens on.
+    pub data/*>data_dir*/: PathBuf,
+    /// The local IP address that the broker listens on.
     pub host: String,
-    /// Kafka's port. HTTP's is the next, and then come those for other nodes, one per core.
+    /// The Kafka port. The HTTP port is the next one, followed by one peer port per core.
     pub port: u16,
-    /// The nodes that found a cluster with it, itself among them.
+    /// The value of `--join`: the nodes that form the cluster, including this one.
     pub join: Option<String>,
-    /// The network namespace that it runs in; that of this process if none.
+    /// The network namespace to run in. `None` means the namespace of the test process.
     pub namespace: Option<String>,
     pub cores: u16,
     /// Keys and values of `--set`.
     pub settings: Vec<(&'static str, String)>,
     pub environment: Vec<(String, String)>,
-    /// What it prints is added here.
-    pub log: PathBuf,
+    /// The file to which the broker's standard output and standard error are appended.
+    pub log/*>log_path*/: PathBuf,
 }
 
-/// A running broker. Dropped, it is killed.
-pub struct Broker {
+/// A running broker. Dropping it kills the process.
+pub struct Broker/*>BrokerProcess*/ {
     child: Process,
-    started: Instant,
+    started/*>started_at*/: Instant,
+    /// Resolves when the broker reports that it is ready. `None` after the first wait.
     ready: Option<oneshot::Receiver<()>>,
-    log: PathBuf,
+    log/*>log_path*/: PathBuf,
 }
 
 impl Setup {
-    pub fn address(&self) -> String {
+    pub fn address/*>kafka_address*/(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// Where it tells its figures.
-    pub fn http(&self) -> String {
+    /// Returns the address of the HTTP listener, which serves metrics and probes.
+    pub fn http/*>http_address*/(&self) -> String {
         format!("{}:{}", self.host, self.port + 1)
     }
 
-    /// Where other nodes reach it.
-    pub fn name(&self) -> String {
+    /// Returns the address at which other nodes reach the broker, which is also its name in
+    /// `--join`.
+    pub fn name/*>peer_address*/(&self) -> String {
         format!("{}:{}", self.host, self.port + 2)
     }
 
+    /// Builds the `corelog serve` command, within the network namespace if there is one.
     fn command(&self) -> Serve {
         let command = match &self.namespace {
             Some(name) => {
@@ -70,7 +75,7 @@ impl Setup {
         let mut serve = Serve::by(command).at(&self.host, self.port);
         serve = serve.cores(self.cores).data(&self.data);
         if self.namespace.is_some() {
-            // Nobody else is in that network.
+            // The address is not loopback, but the network is private to this test.
             serve = serve.args(["--insecure"]);
         }
         if let Some(join) = &self.join {
@@ -82,23 +87,23 @@ impl Setup {
         serve.with(|command| command.envs(self.environment.iter().cloned()))
     }
 
-    /// Starts the process and does not wait for it.
+    /// Starts the process without waiting until it is ready.
     ///
     /// # Errors
     /// If it cannot be started, or its log cannot be written.
-    pub fn start(&self) -> io::Result<Broker> {
+    pub fn start/*>spawn*/(&self) -> io::Result<Broker> {
         let log = OpenOptions::new()
             .create(true)
             .append(true)
             .open(&self.log)?;
-        let errors = log.try_clone()?;
+        let stderr = log.try_clone()?;
         let serve = self
             .command()
-            .with(|c| c.stdin(Stdio::null()).stderr(errors));
+            .with(|c| c.stdin(Stdio::null()).stderr(stderr));
         let mut child = serve.spawn()?;
-        let stdout = child.stdout.take().expect("it was piped");
-        let (to, ready) = oneshot::channel();
-        std::thread::spawn(move || copy_lines(BufReader::new(stdout), log, to));
+        let stdout = child.stdout.take().expect("standard output is piped");
+        let (ready_sender, ready) = oneshot::channel();
+        std::thread::spawn(move || copy_lines(BufReader::new(stdout), log, ready_sender));
         Ok(Broker {
             child,
             started: Instant::now(),
@@ -107,23 +112,24 @@ impl Setup {
         })
     }
 
-    /// Starts the process and waits until it serves. Gives how long that took.
+    /// Starts the process and waits until it is ready. Returns it with its startup time.
     ///
     /// # Errors
-    /// As [`Setup::start`] and [`Broker::ready`].
-    pub async fn serve(&self) -> Result<(Broker, Duration), String> {
-        let start = self.start();
-        let mut broker = start.map_err(|e| format!("start {}: {e}", self.binary.display()))?;
-        let took = broker.ready().await?;
-        Ok((broker, took))
+    /// The errors of [`Setup::start`] and [`Broker::ready`].
+    pub async fn serve/*>start_and_wait*/(&self) -> Result<(Broker, Duration), String> {
+        let spawned = self.start();
+        let mut broker = spawned.map_err(|e| format!("start {}: {e}", self.binary.display()))?;
+        let startup_time = broker.ready().await?;
+        Ok((broker, startup_time))
     }
 }
 
-/// Ends with the process; says once that it is ready.
-fn copy_lines(from: impl BufRead, mut log: File, ready: oneshot::Sender<()>) {
+/// Copies the broker's output to `log` until the process exits. Signals `ready` at the first `Try:`
+/// line, which a broker prints once it serves.
+fn copy_lines/*>copy_output_to_log*/(stdout: impl BufRead, mut log: File, ready: oneshot::Sender<()>) {
     let mut ready = Some(ready);
-    for line in from.lines().map_while(Result::ok) {
-        // The log is for people who look into a failure; the outcome does not depend on it.
+    for line in stdout.lines().map_while(Result::ok) {
+        // The log only helps to investigate a failure. The outcome does not depend on it.
         let _ = writeln!(log, "{line}");
         if line.starts_with("Try:")
             && let Some(ready) = ready.take()
@@ -134,33 +140,33 @@ fn copy_lines(from: impl BufRead, mut log: File, ready: oneshot::Sender<()>) {
 }
 
 impl Broker {
-    /// Waits until it serves. Gives how long that took since its start.
+    /// Waits until the broker is ready, and returns the time since its start. Later calls return
+    /// zero at once.
     ///
     /// # Errors
-    /// If it ends before, or takes too long.
-    pub async fn ready(&mut self) -> Result<Duration, String> {
+    /// If the process exits first, or the wait times out.
+    pub async fn ready/*>wait_ready*/(&mut self) -> Result<Duration, String> {
         let Some(ready) = self.ready.take() else {
             return Ok(Duration::ZERO);
         };
-        let failed = |what: &str| format!("{what}; see {}: {}", self.log.display(), self.last());
+        let failed = |reason: &str| format!("{reason}; see {}: {}", self.log.display(), self.last());
         match timeout(PATIENCE, ready).await {
             Ok(Ok(())) => Ok(self.started.elapsed()),
-            Ok(Err(_)) => Err(failed("the broker ended while it started")),
-            Err(_) => Err(failed("the broker does not get ready")),
+            Ok(Err(_)) => Err(failed("the broker exited during its start")),
+            Err(_) => Err(failed("the broker was not ready in time")),
         }
     }
 
-    /// The last line of its log.
-    fn last(&self) -> String {
+    fn last/*>last_log_line*/(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().last().unwrap_or_default().to_owned()
     }
 
-    pub fn id(&self) -> u32 {
+    pub fn id/*>pid*/(&self) -> u32 {
         self.child.id()
     }
 
-    /// SIGKILL; returns when the process is gone.
+    /// Sends SIGKILL, and waits until the process has exited.
     ///
     /// # Panics
     /// If the kernel refuses.
@@ -169,10 +175,10 @@ impl Broker {
         self.child.wait().expect("a child can be waited for");
     }
 
-    /// Waits until the process is gone, however it ends.
+    /// Waits until the process has exited, with any status.
     ///
     /// # Panics
-    /// If the kernel does not know it.
+    /// If the kernel has no such child process.
     pub fn wait(&mut self) {
         self.child.wait().expect("a child can be waited for");
     }
@@ -185,82 +191,86 @@ impl Broker {
         self.child.signal(name);
     }
 
-    /// SIGKILL; returns when no thread runs code of the broker any more, while the kernel may still
-    /// wait for the disk on its behalf. The signal alone takes as long as a thread waits for a CPU.
-    /// (SIGSTOP would not do: the kernel hands it to one thread, and if that one waits for a disk
-    /// that does not answer, the others go on.)
+    /// Sends SIGKILL, and waits until no thread can run the broker's code any more. The kernel may
+    /// still be waiting for the disk on behalf of the process.
+    ///
+    /// Sending the signal is not enough, because it is delayed for as long as a thread waits for a
+    /// CPU. SIGSTOP is no alternative: the kernel delivers it to one thread, and if that thread
+    /// waits for an unresponsive disk, the others keep running.
     ///
     /// # Errors
-    /// If that takes too long.
-    pub fn cease(&self) -> Result<(), String> {
+    /// If the wait times out.
+    pub fn cease/*>kill_and_wait_for_threads*/(&self) -> Result<(), String> {
         self.signal("KILL");
-        let since = Instant::now();
+        let started = Instant::now();
         while !self.has_ceased() {
-            if since.elapsed() > PATIENCE {
-                return Err("the broker does not die".to_owned());
+            if started.elapsed() > PATIENCE {
+                return Err("the broker still runs after SIGKILL".to_owned());
             }
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         Ok(())
     }
 
-    fn has_ceased(&self) -> bool {
+    /// Returns whether every thread of the killed process has left user mode for good.
+    fn has_ceased/*>have_threads_stopped*/(&self) -> bool {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", self.id()));
         tasks.into_iter().flatten().flatten().all(|task| {
             let stat = std::fs::read_to_string(task.path().join("stat"));
-            // One that cannot be read has just gone.
+            // A thread whose file cannot be read has just exited.
             stat.map_or(true, |stat| has_left_user_mode(&stat))
         })
     }
 
-    /// SIGTERM; returns when the process has drained.
+    /// Sends SIGTERM, and waits until the process has drained and exited.
     ///
     /// # Errors
-    /// If it takes too long, or ends with another code than 0.
+    /// If the wait times out, or the exit code is not 0.
     pub async fn drain(mut self) -> Result<(), String> {
         self.signal("TERM");
-        let (to, ended) = oneshot::channel();
-        let (give_back, back) = oneshot::channel();
+        let (exit_sender, exit_code) = oneshot::channel();
+        let (broker_sender, broker_receiver) = oneshot::channel();
         let pid = self.child.id();
         std::thread::spawn(move || {
             let status = self.child.wait();
-            let _ = to.send(status.map(|status| status.code()));
-            let _ = give_back.send(self);
+            let _ = exit_sender.send(status.map(|status| status.code()));
+            let _ = broker_sender.send(self);
         });
-        match timeout(PATIENCE, ended).await {
+        match timeout(PATIENCE, exit_code).await {
             Ok(Ok(Ok(Some(0)))) => Ok(()),
             Ok(other) => Err(format!("the drain ended with {other:?}")),
             Err(_) => {
-                drop(back);
-                Err(format!("process {pid} does not drain"))
+                drop(broker_receiver);
+                Err(format!("process {pid} did not drain in time"))
             }
         }
     }
 
-    /// Bytes of the process in memory.
+    /// Returns the resident set size of the process.
     ///
     /// # Errors
-    /// If the kernel doesn't know the process.
+    /// If the process does not exist.
     pub(crate) fn resident_bytes(&self) -> Result<u64, String> {
         let path = format!("/proc/{}/statm", self.id());
         let text = std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
         let pages = text.split(' ').nth(1).and_then(|n| n.parse::<u64>().ok());
-        let bytes = pages.map(|pages| pages * 4096);
+        let bytes = pages.map(|pages| pages * PAGE_BYTES);
         bytes.ok_or_else(|| format!("{path}: {text}"))
     }
 
-    /// Whether the process is still there.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 }
 
-/// Whether a killed thread, by its line in `/proc`, never runs code of its program again: it is
-/// dead, about to be, the kernel's own, or waits in the kernel and is dead before it returns.
+/// Returns whether a killed thread will never run its program's code again, given its `stat` line
+/// from `/proc`. Such a thread is dead, is exiting, is an I/O worker of the kernel, or waits in the
+/// kernel and dies before it returns.
 fn has_left_user_mode(stat: &str) -> bool {
+    // The kernel's task flags `PF_EXITING` and `PF_IO_WORKER`.
     const EXITING: u32 = 0x4;
     const IO_WORKER: u32 = 0x10;
-    // The name before it may hold anything.
+    // The thread's name, in parentheses, may contain any character, so split from the right.
     let mut fields = stat
         .rsplit_once(") ")
         .into_iter()

@@ -1,4 +1,4 @@
-//! Several brokers on this host that are one cluster.
+//! A cluster of broker processes on this host.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,27 +8,29 @@ use corelog_client::{Client, ClusterHealth, Options};
 use crate::network::Network;
 use crate::{Bench, Broker, Run, Setup, pause};
 
-/// How long a cluster may take to be whole once all its nodes are there.
-const HEALTHY_WITHIN: Duration = Duration::from_secs(90);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a cluster may take to become healthy once all its nodes run.
+const HEALTHY_WITHIN/*>HEALTHY_TIMEOUT*/: Duration = Duration::from_secs(90);
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(20);
 
-/// A node that may run.
-pub(crate) struct Node {
+/// A member of a test cluster, which may be running or stopped.
+pub(crate) struct Node/*>ClusterNode*/ {
     pub(crate) setup: Setup,
+    /// The node's process. `None` before its start, and after the test has killed or stopped it.
     broker: Option<Broker>,
 }
 
-pub(crate) struct Cluster {
+/// The broker processes on this host that form one cluster.
+pub(crate) struct Cluster/*>TestCluster*/ {
     pub(crate) nodes: Vec<Node>,
 }
 
 impl Cluster {
-    /// Founds one of as many nodes as the plan says, each with an address of its own,
-    /// and up to `cores_max` cores.
+    /// Starts a new cluster with the planned number of nodes, and waits until they are ready. Each
+    /// node has its own address, and a random number of cores up to `cores_max`.
     ///
     /// # Errors
-    /// If one does not get ready.
-    pub(crate) async fn found(
+    /// If a node does not become ready.
+    pub(crate) async fn found/*>form*/(
         run: &mut Run,
         cores_max: usize,
         settings: &[(&'static str, String)],
@@ -39,20 +41,20 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The same nodes, of which none is started yet.
+    /// Configures the nodes as [`Cluster::found`] does, but starts none of them.
     ///
     /// # Errors
-    /// If their folder cannot be made.
-    pub(crate) fn plan(
+    /// If the parent of their data directories cannot be created.
+    pub(crate) fn plan/*>configure*/(
         run: &mut Run,
         cores_max: usize,
         settings: &[(&'static str, String)],
     ) -> Result<Self, String> {
-        let alone = run.setup()?;
+        let template = run.setup()?;
         let nodes = (1..=run.plan.nodes)
             .map(|number| {
-                let mut setup = alone.clone();
-                setup.data = alone.data.join(number.to_string());
+                let mut setup = template.clone();
+                setup.data = template.data.join(number.to_string());
                 setup.host = Self::host(run, number);
                 if run.has_networks {
                     setup.namespace = Some(Network::name(number));
@@ -63,7 +65,7 @@ impl Cluster {
                 Node::new(setup)
             })
             .collect();
-        std::fs::create_dir_all(&alone.data).map_err(|e| format!("make {:?}: {e}", alone.data))?;
+        std::fs::create_dir_all(&template.data).map_err(|e| format!("create {:?}: {e}", template.data))?;
         let mut cluster = Self { nodes };
         let names = cluster.names();
         for node in &mut cluster.nodes {
@@ -72,7 +74,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The address of a node, by its number from 1.
+    /// Returns the IP address of a node. Node numbers start at 1.
     pub(crate) fn host(run: &Run, number: u8) -> String {
         if run.has_networks {
             Network::host(number)
@@ -81,23 +83,22 @@ impl Cluster {
         }
     }
 
-    /// The names of its nodes, as `--join` has them.
-    pub(crate) fn names(&self) -> String {
+    /// Returns the peer addresses of all nodes as a value for `--join`.
+    pub(crate) fn names/*>join_list*/(&self) -> String {
         let names: Vec<String> = self.nodes.iter().map(|node| node.setup.name()).collect();
         names.join(",")
     }
 
-    /// Where clients reach its nodes.
-    pub(crate) fn addresses(&self) -> Vec<String> {
+    pub(crate) fn addresses/*>kafka_addresses*/(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.setup.address()).collect()
     }
 
-    /// So many nodes may be away, and the others go on.
-    pub(crate) fn spare(&self) -> usize {
+    /// Returns how many nodes may be down while the others still have a quorum.
+    pub(crate) fn spare/*>tolerated_failures*/(&self) -> usize {
         (self.nodes.len() - 1) / 2
     }
 
-    /// Starts those that don't run.
+    /// Starts the stopped nodes without waiting until they are ready.
     ///
     /// # Errors
     /// If a process cannot be started.
@@ -105,37 +106,38 @@ impl Cluster {
         self.nodes.iter_mut().try_for_each(Node::start)
     }
 
-    /// SIGKILL to all nodes by one call.
+    /// Sends SIGKILL to all nodes with one `kill` command, and waits until they have exited.
     ///
     /// # Panics
     /// If the signals cannot be sent.
-    pub(crate) fn kill_all(&mut self, bench: &Bench) {
-        bench.fault("kill all nodes");
+    pub(crate) fn kill_all(&mut self, topic: &Bench) {
+        topic.fault("kill all nodes");
         let brokers = self.nodes.iter_mut().filter_map(|node| node.broker.take());
         let brokers: Vec<Broker> = brokers.collect();
-        let ids = brokers.iter().map(|broker| broker.id().to_string());
-        let sent = Command::new("kill").arg("-KILL").args(ids).status();
+        let pids = brokers.iter().map(|broker| broker.id().to_string());
+        let sent = Command::new("kill").arg("-KILL").args(pids).status();
         assert!(sent.is_ok_and(|s| s.success()), "kill all nodes");
         brokers.into_iter().for_each(Broker::kill);
     }
 
-    /// Waits until each node that runs serves.
+    /// Waits until each started node is ready.
     ///
     /// # Errors
-    /// If one ends, or takes too long.
-    pub(crate) async fn ready(&mut self) -> Result<(), String> {
+    /// If a node exits, or the wait times out.
+    pub(crate) async fn ready/*>wait_ready*/(&mut self) -> Result<(), String> {
         for node in &mut self.nodes {
             node.ready().await?;
         }
         Ok(())
     }
 
-    /// Waits until each node says that every partition has its leader and copies.
+    /// Waits until each node reports that every partition has a leader and all its replicas.
+    /// Returns how long that took.
     ///
     /// # Errors
-    /// What lacks if that takes too long, or a node has ended by itself.
-    pub(crate) async fn healthy(&mut self) -> Result<Duration, String> {
-        let since = Instant::now();
+    /// If a node has exited, or the wait times out. A timeout includes the last health report.
+    pub(crate) async fn healthy/*>wait_healthy*/(&mut self) -> Result<Duration, String> {
+        let started = Instant::now();
         for node in &mut self.nodes {
             loop {
                 let health = health_of(&node.setup).await;
@@ -145,19 +147,20 @@ impl Cluster {
                 let is_running = node.is_running();
                 let log = node.setup.log.display();
                 if !is_running {
-                    return Err(format!("a node has ended; see {log}"));
+                    return Err(format!("a node has exited; see {log}"));
                 }
-                if since.elapsed() > HEALTHY_WITHIN {
+                if started.elapsed() > HEALTHY_WITHIN {
                     return Err(format!("not healthy; see {log}: {health:?}"));
                 }
                 pause(LOOK_EVERY).await;
             }
         }
-        Ok(since.elapsed())
+        Ok(started.elapsed())
     }
 }
 
-async fn health_of(setup: &Setup) -> Result<ClusterHealth, corelog_client::Error> {
+/// Requests the cluster's health over a new client that bootstraps from this node.
+async fn health_of/*>request_health*/(setup: &Setup) -> Result<ClusterHealth, corelog_client::Error> {
     let options = Options {
         request_timeout: Duration::from_secs(5),
         retry_for: Duration::from_secs(5),
@@ -168,12 +171,13 @@ async fn health_of(setup: &Setup) -> Result<ClusterHealth, corelog_client::Error
 }
 
 impl Node {
+    /// Creates a node without starting it.
     pub(crate) fn new(setup: Setup) -> Self {
         let broker = None;
         Self { setup, broker }
     }
 
-    /// Starts it, if it does not run.
+    /// Spawns the node's process, unless the node already has one.
     ///
     /// # Errors
     /// If the process cannot be started.
@@ -185,53 +189,56 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until it serves, if it runs.
+    /// Waits until the node is ready. Returns at once if it was not started.
     ///
     /// # Errors
-    /// If it ends, or takes too long.
-    pub(crate) async fn ready(&mut self) -> Result<(), String> {
+    /// If the process exits, or the wait times out.
+    pub(crate) async fn ready/*>wait_ready*/(&mut self) -> Result<(), String> {
         match &mut self.broker {
             Some(broker) => broker.ready().await.map(drop),
             None => Ok(()),
         }
     }
 
-    pub(crate) fn kill(&mut self, bench: &Bench) {
+    /// Kills the node's process, if any, and records the fault in the topic's history.
+    pub(crate) fn kill(&mut self, topic: &Bench) {
         if let Some(broker) = self.broker.take() {
-            bench.fault(format!("kill {}", self.setup.host));
+            topic.fault(format!("kill {}", self.setup.host));
             broker.kill();
         }
     }
 
-    /// Asks it to end, and waits until it has.
+    /// Stops the node with SIGTERM, and waits for its exit. Records the stop in the topic's
+    /// history.
     ///
     /// # Errors
-    /// If it takes too long, or says that something went wrong.
-    pub(crate) async fn drain(&mut self, bench: &Bench) -> Result<(), String> {
+    /// If the wait times out, or the exit code is not 0.
+    pub(crate) async fn drain(&mut self, topic: &Bench) -> Result<(), String> {
         match self.broker.take() {
             Some(broker) => {
-                bench.fault(format!("stop {}", self.setup.host));
+                topic.fault(format!("stop {}", self.setup.host));
                 broker.drain().await
             }
             None => Ok(()),
         }
     }
 
-    pub(crate) fn signal(&self, name: &str, bench: &Bench) {
-        bench.fault(format!("{name} to {}", self.setup.host));
+    /// Sends a signal such as `STOP` to the node, and records it in the topic's history.
+    pub(crate) fn signal(&self, name: &str, topic: &Bench) {
+        topic.fault(format!("{name} to {}", self.setup.host));
         if let Some(broker) = &self.broker {
             broker.signal(name);
         }
     }
 
-    /// Its memory; 0 if it was killed or stopped.
+    /// Returns the node's resident set size, or 0 if the test has killed or stopped it.
     ///
     /// # Errors
-    /// If it has ended by itself.
+    /// If the process has exited by itself.
     pub(crate) fn resident_bytes(&mut self) -> Result<u64, String> {
         if self.broker.is_some() && !self.is_running() {
             return Err(format!(
-                "a node has ended; see {}",
+                "a node has exited; see {}",
                 self.setup.log.display()
             ));
         }

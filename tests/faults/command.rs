@@ -1,4 +1,4 @@
-//! `corelog-faults NAME --rounds N --seed S`: one scenario against the binary that `BINARY` names.
+//! `corelog-faults NAME --rounds N --seed S` runs one scenario against the binary at `BINARY`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,31 +7,34 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 use corelog_faults::{Outcome, Plan, Run, enter, remove, scenarios};
 
-/// Injects one kind of fault into a broker under load and checks what its clients saw. Exit code 1:
-/// an anomaly was found, and the history is kept.
+/// Injects one kind of fault into a broker under load, and checks the history of its clients. Exit
+/// code 1 means that an anomaly was found; the history is then kept.
 #[derive(Parser)]
 struct Arguments {
+    /// The scenario to run.
     name: Name,
+    /// The number of rounds to run.
     #[arg(long, default_value_t = 20)]
     rounds: u64,
-    /// Brokers of the cluster that a NAME with `nodes` founds.
+    /// The number of brokers in the cluster of a `nodes-*` scenario.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
     nodes: u8,
-    /// How long `nodes-degraded` lasts at least. It takes 100 s in any case.
+    /// The minimum duration of `nodes-degraded`. It never takes less than 100 s.
     #[arg(long, default_value_t = 100)]
     seconds: u64,
-    /// What `nodes-explain` provokes; all by default.
+    /// The situations that `nodes-explain` provokes. The default is all.
     #[arg(long, value_delimiter = ',')]
     only: Vec<scenarios::Situation>,
+    /// The seed for the random choices of the run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// The broker to test.
     #[arg(long, env = "BINARY", default_value = "target/release/corelog")]
     binary: PathBuf,
-    /// An earlier version of the broker, for clusters that run both; the same one if none is given.
+    /// An earlier version of the broker, for mixed clusters. The default is `--binary`.
     #[arg(long, env = "OLDER")]
     older: Option<PathBuf>,
-    /// Data, histories and logs lie under it; on ext4 or XFS.
+    /// The directory for data, histories and logs. It must be on ext4 or XFS.
     #[arg(long, default_value = "target/faults")]
     dir: PathBuf,
     /// The first of ten ports on loopback.
@@ -39,51 +42,74 @@ struct Arguments {
     port: u16,
 }
 
+/// The scenarios, as the command line names them. `docs/internals/testing.md` describes them.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Name {
+enum Name/*>ScenarioName*/ {
+    /// SIGKILL at a random time under load.
     Kill,
+    /// Like `kill`, with a changing number of cores.
     Cores,
+    /// SIGSTOP for a random time.
     Stop,
+    /// Cuts the last journal frame at every byte.
     TornTail,
+    /// Destroys parts of a flushed frame in the middle of a journal.
     Hole,
+    /// Flips single bits in the files of a stopped node.
     BitFlip,
+    /// Replaces a block of a file with zeros, its earlier content, or another block.
     Sectors,
+    /// Takes the last free block or inode under load.
     DiskFull,
+    /// Fails one write, flush or read with EIO.
     IoError,
+    /// A power failure, which loses some of the unflushed writes.
     Power,
+    /// Delays each write and flush.
     SlowDisk,
+    /// Fills a small disk under default settings, and then frees space.
     SmallDisk,
+    /// Makes the wall clock jump.
     Clock,
-    /// Three nodes: how long producers stand still when one goes.
+    /// Measures how long producers stall when one of three nodes goes down.
     Failover,
+    /// SIGKILL of a minority of the nodes, and sometimes of a quorum.
     NodesKill,
+    /// SIGKILL of all nodes at once, or of one node around a change of its cores.
     NodesDown,
+    /// SIGSTOP of nodes for a random time.
     NodesStop,
+    /// Network partitions between nodes.
     NodesCut,
     /// Three nodes on small disks, for `--seconds`: one is dead, then one is slow, then one is full.
     NodesDegraded,
-    /// Seven troubles on three nodes: keeps what the status page, `top` and `cluster health` say of each.
+    /// Provokes seven problems on three nodes, and saves what the status page, `top` and
+    /// `cluster health` report for each.
     NodesExplain,
+    /// Nodes lose their data directories, join and leave.
     NodesMembers,
-    /// A random operator, on one to five nodes whatever `--nodes` says.
+    /// A random operator on one to five nodes. Ignores `--nodes`.
     NodesOperator,
+    /// Repeats transactional requests late, while nodes are killed.
     NodesTransactions,
-    /// Nodes change between the binary and the one of `--older`.
+    /// Nodes switch between `--binary` and `--older`.
     NodesVersions,
+    /// Flips bits in a node's files, which the cluster must repair.
     NodesFlips,
-    /// 500 flips in each round, all on one node.
+    /// Flips 500 bits per round, all on one node.
     NodesRot,
-    /// The harness itself, with a debug build: only that has the planted bugs.
+    /// Tests the harness itself. Needs a debug build, because only that has the planted bugs.
     Planted,
 }
 
 impl Name {
-    fn text(self) -> String {
+    fn text/*>cli_name*/(self) -> String {
         self.to_possible_value()
             .map(|value| value.get_name().to_owned())
             .unwrap_or_default()
     }
 
+    /// Runs the scenario. `duration` applies to `nodes-degraded`, and `only` to `nodes-explain`.
     async fn run(
         self,
         run: &mut Run,
@@ -122,6 +148,7 @@ impl Name {
     }
 }
 
+/// Runs the chosen scenario in an empty directory, which is removed if the run finds no anomaly.
 async fn run(arguments: Arguments) -> Result<Outcome, String> {
     if matches!(arguments.name, Name::NodesCut) {
         enter();
@@ -155,15 +182,15 @@ async fn run(arguments: Arguments) -> Result<Outcome, String> {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // First, so that it is known however the run ends.
+    // Print the seed first, so that it is available however the run ends.
     eprintln!("corelog-faults: --seed {}", arguments.seed);
     match run(arguments).await {
         Ok(outcome) => {
             println!("{outcome}");
             ExitCode::from(u8::from(!outcome.is_clean()))
         }
-        Err(what) => {
-            eprintln!("corelog-faults: {what}");
+        Err(error) => {
+            eprintln!("corelog-faults: {error}");
             ExitCode::from(2)
         }
     }

@@ -1,8 +1,8 @@
-//! What clients did and saw, one JSON object a line.
+//! The events of a history: what clients did and observed, as one JSON object per line.
 //!
-//! Every operation is *invoked*, and then is *ok*, *fail* (it certainly has no effect) or *info* (it
-//! may have one, now or later). A process is one producer or one consumer and has a number of its
-//! own; a send is matched with its end by its value, which is unique in a history.
+//! Every operation is *invoked*, and then completes as *ok*, *fail* (it certainly has no effect) or
+//! *info* (it may have an effect, now or later). A *process* is one producer or consumer, and has a
+//! unique number. A send is matched with its completion by its value, which is unique in a history.
 //!
 //! ```json
 //! {"us":1203,"process":1,"kind":"invoke","op":{"send":{"partition":0,"value":4294967297,"acks":"all"}}}
@@ -12,26 +12,32 @@
 
 use serde::{Deserialize, Serialize};
 
+/// One line of a history: the invocation or the completion of an operation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Event {
-    /// Since the history's begin. Lines are in the order in which things were known.
+pub struct Event/*>HistoryEvent*/ {
+    /// Microseconds since the start of the history. Lines are in the order of observation.
     pub us: u64,
+    /// The number of the producer or consumer. Faults have the number 0.
     pub process: u32,
     pub kind: Kind,
     pub op: Op,
 }
 
+/// Whether an event begins an operation, or with which result it completes one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum Kind/*>EventKind*/ {
+    /// The operation begins.
     Invoke,
+    /// The operation succeeded.
     Ok,
-    /// It has no effect, and will have none.
+    /// The operation has no effect, and will never have one.
     Fail,
-    /// Nobody knows.
+    /// The result is unknown: the operation may have an effect, now or later.
     Info,
 }
 
+/// The `acks` setting of a send: 1 or all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Acks {
@@ -39,55 +45,62 @@ pub enum Acks {
     All,
 }
 
+/// An operation of a client, or an injected fault.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Op {
+pub enum Op/*>HistoryOp*/ {
+    /// A producer sends one record.
     Send(Place),
-    /// Records of one partition, as one answer gave them.
+    /// A consumer receives records of one partition in one response.
     Poll {
         partition: i32,
         records: Vec<Seen>,
     },
-    /// The consumer goes to an offset of a partition.
+    /// A consumer seeks to an offset of a partition.
     Assign {
         partition: i32,
         offset: i64,
     },
-    /// Reads a partition from its begin: what its process polls between invoke and ok. `end` is the
-    /// offset that was reached.
-    Whole {
+    /// A full read of a partition from its start. It consists of all that its process polls between
+    /// the invocation and the completion. `end` is the offset that the read reached.
+    #[serde(rename = "whole")]
+    Whole/*>FullRead*/ {
         partition: i32,
         end: i64,
     },
-    /// The end of a transaction.
+    /// A producer commits or aborts a transaction.
     End {
         transaction: u64,
         commit: bool,
     },
-    /// What was done to the broker, in words.
+    /// A note on what the test did to a broker. The checker ignores it.
     Fault {
-        what: String,
+        #[serde(rename = "what")]
+        what/*>description*/: String,
     },
 }
 
-/// A write: where, and once acknowledged, at which offset.
+/// A record that a producer sends, with its offset once it is acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Place {
+pub struct Place/*>SentRecord*/ {
     pub partition: i32,
+    /// The unique number from which the record's bytes are derived.
     pub value: u64,
     pub acks: Acks,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<i64>,
+    /// The history's number of the transaction that the record belongs to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction: Option<u64>,
-    /// Why it is not ok.
+    /// The reason why the send was not acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// A record that was read. No value: its bytes are not those of any record that was sent.
+/// A record that a consumer has read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Seen {
+pub struct Seen/*>PolledRecord*/ {
     pub offset: i64,
+    /// The number that the record's bytes encode. `None` if no producer can have sent these bytes.
     pub value: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! Hands the events of a run to the checker, as its operations.
+//! Translates the events of a run into operations for the checker of `corelog-history`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,41 +9,45 @@ use corelog_history::{
 
 use crate::{Anomalies, Event, Kind, Op, Place, Seen};
 
-/// Where a scenario has transactions, all its consumers read only what is committed.
-const VIEW: View = View::Committed;
+/// The isolation that the checker assumes for all reads. In scenarios with transactions, every
+/// consumer reads only committed records.
+const VIEW/*>READ_ISOLATION*/: View = View::Committed;
 
-/// How much a history says.
+/// How many records of a history were sent, with which results, and how many were read.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Counts {
+pub struct Counts/*>RecordCounts*/ {
     pub sent: u64,
     pub acknowledged: u64,
+    /// Sends that certainly had no effect.
     pub failed: u64,
+    /// Sends that were not acknowledged, but may have had an effect.
     pub unknown: u64,
     /// Distinct values that were read.
     pub read: u64,
 }
 
+/// Feeds events to the history checker, and counts the records in them.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct Findings/*>EventChecker*/ {
     checker: Checker,
-    /// The number of events so far. Only their order counts.
+    /// A logical clock: the number of events so far. Only the order of events matters.
     now: Monotonic,
-    /// When each operation was invoked that has not ended.
-    invoked: HashMap<Open, Monotonic>,
-    /// What each whole read has polled so far, by its process and partition.
-    wholes: HashMap<(u32, i32), Vec<(i64, Value)>>,
-    read: HashSet<u64>,
+    /// The invocation time of each operation that has not completed.
+    invoked/*>invoked_at*/: HashMap<Open, Monotonic>,
+    /// The records that each unfinished full read has polled, by process and partition.
+    wholes/*>full_reads*/: HashMap<(u32, i32), Vec<(i64, Value)>>,
+    read/*>values_read*/: HashSet<u64>,
     counts: Counts,
-    /// None if there have been events since the last check.
+    /// The cached result of the last check. Each new event clears it.
     anomalies: Option<Anomalies>,
 }
 
-/// Names an operation from its invocation to its end.
+/// Matches the completion of an operation with its invocation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Open {
+enum Open/*>OperationKey*/ {
     Send { value: u64 },
-    End { transaction: u64 },
-    Whole { process: u32, partition: i32 },
+    End/*>EndTransaction*/ { transaction: u64 },
+    Whole/*>FullRead*/ { process: u32, partition: i32 },
 }
 
 impl Counts {
@@ -61,25 +65,27 @@ impl Findings {
         self.counts
     }
 
+    /// Returns the anomalies in the events so far. Checks again only after new events.
     pub(crate) fn anomalies(&mut self) -> &Anomalies {
         self.anomalies.get_or_insert_with(|| {
-            let mut all = Anomalies::default();
-            for found in self.checker.anomalies() {
-                all.add(found.kind, || {
-                    format!("partition {}: {}", found.key.0, found.details)
+            let mut anomalies = Anomalies::default();
+            for anomaly in self.checker.anomalies() {
+                anomalies.add(anomaly.kind, || {
+                    format!("partition {}: {}", anomaly.key.0, anomaly.details)
                 });
             }
-            all
+            anomalies
         })
     }
 
+    /// Passes one event to the checker. Ignores faults, and polls and seeks that did not succeed.
     pub(crate) fn apply(&mut self, event: &Event) {
         self.now.0 += 1;
         self.anomalies = None;
         let process = event.process;
         let view = VIEW;
-        let (open, action, ok) = match (&event.op, event.kind) {
-            (Op::Send(place), _) => self.send(event, place),
+        let (operation_key, action, outcome_if_ok) = match (&event.op, event.kind) {
+            (Op::Send(record), _) => self.send(event, record),
             (Op::Poll { partition, records }, Kind::Ok) => {
                 let key = key(*partition);
                 let records = self.poll(process, *partition, records);
@@ -96,9 +102,9 @@ impl Findings {
                 };
                 let key = key(partition);
                 let records = records.unwrap_or_default();
-                let open = Some(Open::Whole { process, partition });
+                let operation_key = Some(Open::Whole { process, partition });
                 (
-                    open,
+                    operation_key,
                     Action::WholeRead { key, view },
                     Outcome::Read { records },
                 )
@@ -120,24 +126,26 @@ impl Findings {
         };
         let outcome = match event.kind {
             Kind::Invoke => None,
-            Kind::Ok => Some(ok),
+            Kind::Ok => Some(outcome_if_ok),
             Kind::Fail => Some(Outcome::Failed),
             Kind::Info => Some(Outcome::Unknown),
         };
-        self.add(Process(process), open, action, outcome);
+        self.add(Process(process), operation_key, action, outcome);
     }
 
-    fn add(
+    /// Adds an operation to the checker: its invocation if `outcome` is `None`, and otherwise its
+    /// completion. An operation without a key is invoked and completed at the same time.
+    fn add/*>add_operation*/(
         &mut self,
         process: Process,
-        open: Option<Open>,
+        operation_key: Option<Open>,
         action: Action,
         outcome: Option<Outcome>,
     ) {
-        let invoked = open.and_then(|open| self.invoked.remove(&open));
+        let invoked = operation_key.and_then(|key| self.invoked.remove(&key));
         let invoked = invoked.filter(|_| outcome.is_some()).unwrap_or(self.now);
         if outcome.is_none() {
-            self.invoked.extend(open.map(|open| (open, invoked)));
+            self.invoked.extend(operation_key.map(|key| (key, invoked)));
         }
         self.checker.add(&Operation {
             process,
@@ -147,42 +155,46 @@ impl Findings {
         });
     }
 
-    fn send(&mut self, event: &Event, place: &Place) -> (Option<Open>, Action, Outcome) {
+    /// Counts a send event. Returns its key, its action, and its outcome in case of success.
+    fn send/*>translate_send*/(&mut self, event: &Event, record: &Place) -> (Option<Open>, Action, Outcome) {
         match event.kind {
             Kind::Invoke => self.counts.sent += 1,
             Kind::Ok => self.counts.acknowledged += 1,
             Kind::Fail => self.counts.failed += 1,
             Kind::Info => self.counts.unknown += 1,
         }
-        // Each producer numbers its values upwards, and keeps their order also without idempotence.
+        // Each producer sends ascending values, and keeps their order even without idempotence.
         self.checker.order(Process(event.process));
         let send = Action::Send {
-            key: key(place.partition),
-            values: vec![Value(place.value)],
-            within: place.transaction.map(Transaction),
+            key: key(record.partition),
+            values: vec![Value(record.value)],
+            within: record.transaction.map(Transaction),
         };
-        let ok = place
+        let outcome_if_ok = record
             .offset
             .map_or(Outcome::Written, |base| Outcome::Sent { base });
-        (Some(Open::Send { value: place.value }), send, ok)
+        (Some(Open::Send { value: record.value }), send, outcome_if_ok)
     }
 
-    fn poll(&mut self, process: u32, partition: i32, seen: &[Seen]) -> Vec<(i64, Value)> {
-        self.read.extend(seen.iter().filter_map(|seen| seen.value));
+    /// Returns the offsets and values of polled records. Also counts them, and adds them to the
+    /// full read of this process if one is in progress.
+    fn poll/*>translate_poll*/(&mut self, process: u32, partition: i32, polled: &[Seen]) -> Vec<(i64, Value)> {
+        self.read.extend(polled.iter().filter_map(|polled| polled.value));
         self.counts.read = self.read.len() as u64;
-        // Bytes that are no value stand for one that no producer reaches.
-        let record = |seen: &Seen| {
-            let altered = u64::MAX - seen.offset.unsigned_abs();
-            (seen.offset, Value(seen.value.unwrap_or(altered)))
+        // Altered bytes get a value so high that no producer has sent it.
+        let record = |polled: &Seen| {
+            let altered = u64::MAX - polled.offset.unsigned_abs();
+            (polled.offset, Value(polled.value.unwrap_or(altered)))
         };
-        let records: Vec<(i64, Value)> = seen.iter().map(record).collect();
-        if let Some(whole) = self.wholes.get_mut(&(process, partition)) {
-            whole.extend(&records);
+        let records: Vec<(i64, Value)> = polled.iter().map(record).collect();
+        if let Some(full_read) = self.wholes.get_mut(&(process, partition)) {
+            full_read.extend(&records);
         }
         records
     }
 }
 
-fn key(partition: i32) -> Key {
+/// Returns the checker's key for a partition.
+fn key/*>partition_key*/(partition: i32) -> Key {
     Key(partition.unsigned_abs())
 }

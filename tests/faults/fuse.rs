@@ -1,9 +1,11 @@
-//! A disk whose requests fail, take long or are forgotten when told to: one file, served over `/dev/fuse`, that a loop device
-//! makes a disk of. So errors come from below the file system, as those of a real disk do, whatever
-//! way the broker asks for its I/O: system calls and io_uring alike.
+//! A disk that fails requests, delays them, or loses unflushed writes on demand.
 //!
-//! The kernel's protocol is that of `linux/fuse.h`, version 7.31; only what one file needs is
-//! answered, everything else with ENOSYS.
+//! The disk is one file, served over `/dev/fuse`, which a loop device turns into a block device.
+//! Errors therefore come from below the file system, like those of a real disk. They reach system
+//! calls and io_uring alike.
+//!
+//! The protocol is that of `linux/fuse.h`, version 7.31. The server implements only what one file
+//! needs, and replies to all other requests with ENOSYS.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -15,20 +17,20 @@ use std::time::Duration;
 
 use corelog_base::Random;
 
-/// Which request of the disk fails.
+/// The kinds of disk requests that a test can make fail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Target {
+pub(crate) enum Target/*>DiskRequestKind*/ {
     /// A write that begins with a journal frame.
     JournalWrite,
-    /// A write that begins with a record of a map.
+    /// A write that begins with a record of a segment map.
     MapWrite,
-    /// Any other write: segments, zeros ahead of a journal, the file system's own.
+    /// Any other write: segments, zeros ahead of a journal, or the file system's metadata.
     OtherWrite,
     Flush,
     Read,
 }
 
-pub(crate) const TARGETS: [Target; 5] = [
+pub(crate) const TARGETS/*>DISK_REQUEST_KINDS*/: [Target; 5] = [
     Target::JournalWrite,
     Target::MapWrite,
     Target::OtherWrite,
@@ -36,46 +38,49 @@ pub(crate) const TARGETS: [Target; 5] = [
     Target::Read,
 ];
 
-/// What is to fail, and how often it has.
+/// The faults that the disk is to inject, and the writes that a power loss could undo.
 #[derive(Default, Debug)]
-pub(crate) struct Faults {
-    /// Fails after this many more requests of its kind; then it is over.
-    armed: Option<(Target, u64)>,
-    failed: u64,
+pub(crate) struct Faults/*>FaultState*/ {
+    /// The kind of request that will fail once, and how many such requests succeed before it.
+    armed/*>pending_failure*/: Option<(Target, u64)>,
+    /// The number of injected failures since the last [`Disk::heal`].
+    failed/*>failure_count*/: u64,
     /// How long each write and flush takes.
     delay: Duration,
-    /// Writes that no flush has followed yet, in their order.
+    /// The writes since the last flush, oldest first.
     unflushed: Vec<Unflushed>,
-    /// Nothing is answered while there are so many.
-    hold_at: Option<usize>,
-    is_held: bool,
+    /// The number of unflushed writes at which the disk stops responding.
+    hold_at/*>freeze_threshold*/: Option<usize>,
+    /// Whether the server thread has reached the threshold and waits to be released.
+    is_held/*>is_frozen*/: bool,
 }
 
-/// A write that a power loss may take back, wholly or by sectors.
+/// A write that a power loss may undo, completely or sector by sector.
 #[derive(Clone, Debug)]
-struct Unflushed {
-    at: u64,
-    before: Vec<u8>,
-    after: Vec<u8>,
+struct Unflushed/*>UnflushedWrite*/ {
+    at/*>position*/: u64,
+    before/*>old_bytes*/: Vec<u8>,
+    after/*>new_bytes*/: Vec<u8>,
 }
 
-/// What of the unflushed writes is on the disk after a power loss.
+/// Selects which unflushed writes are on the disk after a power loss.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Survivors {
-    /// The first of them, and nothing after.
+pub(crate) enum Survivors/*>SurvivingWrites*/ {
+    /// A random prefix of the writes.
     Prefix,
-    /// Any of them, in any order.
+    /// A random subset of the writes, in random order.
     Any,
-    /// Any of their sectors of 512 bytes.
+    /// A random subset of the writes' 512-byte sectors, in random order.
     Sectors,
 }
 
+/// All ways in which unflushed writes can survive a power loss.
 pub(crate) const SURVIVORS: [Survivors; 3] =
     [Survivors::Prefix, Survivors::Any, Survivors::Sectors];
 
-/// While it lives, the disk answers nothing.
-pub(crate) struct Frozen<'a> {
-    /// None only while it is dropped.
+/// A guard that keeps the disk from completing reads, writes and flushes until it is dropped.
+pub(crate) struct Frozen/*>FrozenDisk*/<'a> {
+    /// The lock that blocks the server thread. `None` only during the drop.
     state: Option<MutexGuard<'a, Faults>>,
     disk: &'a Disk,
 }
@@ -91,53 +96,55 @@ impl Drop for Frozen<'_> {
 }
 
 impl Frozen<'_> {
-    /// Writes to `to` what the disk would hold if power failed now. Gives how many writes were
-    /// unflushed.
+    /// Writes to `destination` an image of what the disk would hold if power failed now. Returns
+    /// the number of unflushed writes.
     ///
     /// # Errors
     /// If the image cannot be copied.
     pub(crate) fn lose_power(
         &self,
-        to: &Path,
+        destination: &Path,
         survivors: Survivors,
         random: &mut Random,
     ) -> Result<usize, String> {
-        let failed = |e: io::Error| format!("cut {}: {e}", to.display());
-        std::fs::copy(&self.disk.image, to).map_err(failed)?;
-        let file = OpenOptions::new().write(true).open(to).map_err(failed)?;
-        let lost = self.state.as_ref().map_or(&[][..], |s| &s.unflushed);
-        for write in lost.iter().rev() {
+        let failed = |e: io::Error| format!("write the disk image {}: {e}", destination.display());
+        std::fs::copy(&self.disk.image, destination).map_err(failed)?;
+        let file = OpenOptions::new().write(true).open(destination).map_err(failed)?;
+        let unflushed = self.state.as_ref().map_or(&[][..], |s| &s.unflushed);
+        // Undo all unflushed writes, newest first. Then redo those that survive.
+        for write in unflushed.iter().rev() {
             file.write_all_at(&write.before, write.at).map_err(failed)?;
         }
-        for (at, bytes) in surviving(lost, survivors, random) {
-            file.write_all_at(bytes, at).map_err(failed)?;
+        for (position, bytes) in surviving(unflushed, survivors, random) {
+            file.write_all_at(bytes, position).map_err(failed)?;
         }
-        Ok(lost.len())
+        Ok(unflushed.len())
     }
 }
 
-const SECTOR: usize = 512;
+const SECTOR/*>SECTOR_BYTES*/: usize = 512;
 
-/// What is written after all, in which order.
-fn surviving<'a>(
-    lost: &'a [Unflushed],
+/// Chooses the positions and bytes that reach the disk despite a power loss, in write order.
+fn surviving/*>choose_surviving_writes*/<'a>(
+    unflushed: &'a [Unflushed],
     survivors: Survivors,
     random: &mut Random,
 ) -> Vec<(u64, &'a [u8])> {
     let bound = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-    let whole = lost.iter().map(|write| (write.at, write.after.as_slice()));
+    let writes = unflushed.iter().map(|write| (write.at, write.after.as_slice()));
     if survivors == Survivors::Prefix {
-        let count = random.below(bound(lost.len()) + 1);
-        return whole.take(usize::try_from(count).unwrap_or(0)).collect();
+        let count = random.below(bound(unflushed.len()) + 1);
+        return writes.take(usize::try_from(count).unwrap_or(0)).collect();
     }
     let mut parts: Vec<(u64, &[u8])> = match survivors {
-        Survivors::Sectors => whole
-            .flat_map(|(at, bytes)| (at..).step_by(SECTOR).zip(bytes.chunks(SECTOR)))
+        Survivors::Sectors => writes
+            .flat_map(|(position, bytes)| (position..).step_by(SECTOR).zip(bytes.chunks(SECTOR)))
             .collect(),
-        _ => whole.collect(),
+        _ => writes.collect(),
     };
     let per_mille = random.below(1001);
     parts.retain(|_| random.chance(per_mille));
+    // A Fisher-Yates shuffle.
     for last in (1..parts.len()).rev() {
         let other = usize::try_from(random.below(bound(last) + 1)).unwrap_or(0);
         parts.swap(last, other);
@@ -145,31 +152,38 @@ fn surviving<'a>(
     parts
 }
 
-/// The served file. Unmounted when dropped.
-pub(crate) struct Disk {
-    dir: PathBuf,
+/// A disk image that is served over FUSE, with injectable faults. Dropping it unmounts it.
+pub(crate) struct Disk/*>FaultyDisk*/ {
+    dir/*>mount_point*/: PathBuf,
+    /// The backing file.
     image: PathBuf,
-    faults: Arc<State>,
+    faults/*>shared*/: Arc<State>,
 }
 
-/// The name of the file in the mounted folder.
-pub(crate) const NAME: &str = "disk";
+/// The name of the only file in the FUSE mount.
+pub(crate) const NAME/*>DISK_FILE_NAME*/: &str = "disk";
 
 const EIO: i32 = 5;
 const ENOENT: i32 = 2;
 const ENOSYS: i32 = 38;
-const REQUEST_HEADER: usize = 40;
-const WRITE_MAX: u32 = 1 << 20;
-const ROOT: u64 = 1;
-const FILE: u64 = 2;
+/// The size of `fuse_in_header`.
+const REQUEST_HEADER/*>REQUEST_HEADER_BYTES*/: usize = 40;
+/// The size of `fuse_out_header`.
+const REPLY_HEADER_BYTES: usize = 16;
+/// The size of `fuse_write_in`, which precedes the data of a write.
+const WRITE_HEADER_BYTES: usize = 40;
+/// The largest read or write that the server accepts.
+const WRITE_MAX/*>IO_BYTES_MAX*/: u32 = 1 << 20;
+const ROOT/*>ROOT_INODE*/: u64 = 1;
+const FILE/*>FILE_INODE*/: u64 = 2;
 
 impl Disk {
-    /// Serves `image` as the file `NAME` in the folder `dir`.
+    /// Mounts a FUSE file system at `dir`, and serves `image` there as the file [`NAME`].
     ///
     /// # Errors
-    /// In words why that is not possible here.
+    /// The reason why this machine cannot mount it.
     pub(crate) fn serve(image: &Path, dir: &Path) -> Result<Self, String> {
-        let failed = |what: &str, e: io::Error| format!("{what}: {e}");
+        let failed = |action: &str, e: io::Error| format!("{action}: {e}");
         let device = OpenOptions::new().read(true).write(true).open("/dev/fuse");
         let device = device.map_err(|e| failed("/dev/fuse", e))?;
         let file = OpenOptions::new().read(true).write(true).open(image);
@@ -177,6 +191,7 @@ impl Disk {
         let handle = device.try_clone().map_err(|e| failed("/dev/fuse", e))?;
         let mut mount = Command::new("mount");
         mount.args(["-i", "-t", "fuse", "corelog-faults"]);
+        // `mount` inherits the open `/dev/fuse` as its standard input, hence `fd=0`.
         mount.args(["-o", "fd=0,rootmode=40000,user_id=0,group_id=0"]);
         let output = mount.arg(dir).stdin(Stdio::from(handle)).output();
         let output = output.map_err(|e| failed("mount", e))?;
@@ -198,26 +213,27 @@ impl Disk {
         })
     }
 
-    /// The request of this kind after `skip` others fails with EIO.
-    pub(crate) fn arm(&self, target: Target, skip: u64) {
-        self.faults.lock().armed = Some((target, skip));
+    /// Lets `skip` requests of this kind succeed, and fails the next one with EIO.
+    pub(crate) fn arm/*>fail_after*/(&self, kind: Target, skip: u64) {
+        self.faults.lock().armed = Some((kind, skip));
     }
 
-    /// Nothing fails any more; gives how many requests did.
+    /// Cancels a pending failure. Returns the number of injected failures, and resets it.
     pub(crate) fn heal(&self) -> u64 {
         let mut faults = self.faults.lock();
         faults.armed = None;
         std::mem::take(&mut faults.failed)
     }
 
-    /// Answers nothing any more once `count` writes are unflushed, or after `patience`.
-    pub(crate) fn freeze(&self, count: usize, patience: Duration) -> Frozen<'_> {
+    /// Blocks until `unflushed_count` writes are unflushed or `timeout` has passed, and then
+    /// freezes the disk.
+    pub(crate) fn freeze(&self, unflushed_count: usize, timeout: Duration) -> Frozen<'_> {
         let mut state = self.faults.lock();
-        state.hold_at = Some(count);
+        state.hold_at = Some(unflushed_count);
         let waited = self
             .faults
             .changed
-            .wait_timeout_while(state, patience, |state| !state.is_held);
+            .wait_timeout_while(state, timeout, |state| !state.is_held);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         Frozen {
             state: Some(state),
@@ -225,12 +241,13 @@ impl Disk {
         }
     }
 
-    /// Each write and each flush takes so long from now on.
-    pub(crate) fn delay(&self, delay: Duration) {
+    /// Delays each write and each flush from now on.
+    pub(crate) fn delay/*>set_delay*/(&self, delay: Duration) {
         self.faults.lock().delay = delay;
     }
 
-    pub(crate) fn failed(&self) -> u64 {
+    /// Returns the number of injected failures since the last [`Disk::heal`].
+    pub(crate) fn failed/*>failure_count*/(&self) -> u64 {
         self.faults.lock().failed
     }
 }
@@ -241,12 +258,12 @@ impl Drop for Disk {
     }
 }
 
-/// What the server and the scenario share.
+/// The state that the FUSE server's thread shares with the scenario.
 #[derive(Default)]
-struct State {
+struct State/*>SharedFaults*/ {
     faults: Mutex<Faults>,
-    /// Held, or let go.
-    changed: Condvar,
+    /// Notified when the disk freezes, and when it is released.
+    changed/*>freeze_changed*/: Condvar,
 }
 
 impl State {
@@ -255,70 +272,75 @@ impl State {
     }
 }
 
-struct Server {
+/// Handles the kernel's FUSE requests, one at a time, on its own thread.
+struct Server/*>FuseServer*/ {
+    /// The open `/dev/fuse`.
     device: File,
-    file: File,
-    faults: Arc<State>,
+    file/*>image*/: File,
+    faults/*>shared*/: Arc<State>,
 }
 
-/// One request of the kernel.
-struct Request<'a> {
+/// One FUSE request from the kernel.
+struct Request/*>FuseRequest*/<'a> {
     opcode: u32,
-    node: u64,
+    node/*>inode*/: u64,
     body: &'a [u8],
 }
 
 impl Request<'_> {
-    fn u32_at(&self, at: usize) -> u32 {
-        let bytes = self.body.get(at..).and_then(|b| b.first_chunk());
+    /// Reads a little-endian `u32` from the body, or 0 if the body is too short.
+    fn u32_at(&self, position: usize) -> u32 {
+        let bytes = self.body.get(position..).and_then(|b| b.first_chunk());
         bytes.map_or(0, |bytes| u32::from_le_bytes(*bytes))
     }
 
-    fn u64_at(&self, at: usize) -> u64 {
-        let bytes = self.body.get(at..).and_then(|b| b.first_chunk());
+    /// Reads a little-endian `u64` from the body, or 0 if the body is too short.
+    fn u64_at(&self, position: usize) -> u64 {
+        let bytes = self.body.get(position..).and_then(|b| b.first_chunk());
         bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes))
     }
 }
 
 impl Server {
-    /// Ends when the kernel has unmounted it.
+    /// Serves requests until the file system is unmounted.
     fn run(mut self) {
         let mut buffer = vec![0; WRITE_MAX as usize + 4096];
         while let Ok(bytes) = self.device.read(&mut buffer) {
             let Some((header, body)) = buffer[..bytes].split_at_checked(REQUEST_HEADER) else {
                 return;
             };
-            let whole = Request {
+            let header_fields = Request {
                 opcode: 0,
                 node: 0,
                 body: header,
             };
-            let unique = whole.u64_at(8);
+            // `fuse_in_header` begins with the length, the opcode, the request's id and the inode.
+            let request_id = header_fields.u64_at(8);
             let request = Request {
-                opcode: whole.u32_at(4),
-                node: whole.u64_at(16),
+                opcode: header_fields.u32_at(4),
+                node: header_fields.u64_at(16),
                 body,
             };
-            let Some(answer) = self.answer(&request) else {
+            let Some(result) = self.answer(&request) else {
                 continue;
             };
-            let (error, body) = match answer {
+            let (error, body) = match result {
                 Ok(body) => (0, body),
                 Err(error) => (-error, Vec::new()),
             };
-            let length = u32::try_from(16 + body.len()).unwrap_or(u32::MAX);
-            let mut reply = Vec::with_capacity(16 + body.len());
+            let length = u32::try_from(REPLY_HEADER_BYTES + body.len()).unwrap_or(u32::MAX);
+            let mut reply = Vec::with_capacity(REPLY_HEADER_BYTES + body.len());
             reply.extend(length.to_le_bytes());
             reply.extend(error.to_le_bytes());
-            reply.extend(unique.to_le_bytes());
+            reply.extend(request_id.to_le_bytes());
             reply.extend(body);
-            // A request that was interrupted takes no answer.
+            // The kernel refuses the reply to an interrupted request.
             let _ = self.device.write_all(&reply);
         }
     }
 
-    /// None: no answer is expected.
-    fn answer(&self, request: &Request<'_>) -> Option<Result<Vec<u8>, i32>> {
+    /// Returns the body of the reply, or an errno. Returns `None` if the request takes no reply.
+    fn answer/*>handle_request*/(&self, request: &Request<'_>) -> Option<Result<Vec<u8>, i32>> {
         Some(match request.opcode {
             LOOKUP if request.body.strip_suffix(b"\0") == Some(NAME.as_bytes()) => {
                 let mut entry = [FILE, 0, 0, 0, 0].map(u64::to_le_bytes).concat();
@@ -345,21 +367,24 @@ impl Server {
         })
     }
 
-    fn attributes(&self, node: u64) -> Vec<u8> {
-        let bytes = match node {
+    /// Encodes the `fuse_attr` of the root directory or of the file.
+    fn attributes/*>encode_attributes*/(&self, inode: u64) -> Vec<u8> {
+        let bytes = match inode {
             FILE => self.file.metadata().map_or(0, |m| m.len()),
             _ => 0,
         };
-        let mode: u32 = if node == ROOT { 0o040_755 } else { 0o100_600 };
-        let mut out = [node, bytes, bytes / 512, 0, 0, 0]
+        let mode: u32 = if inode == ROOT { 0o040_755 } else { 0o100_600 };
+        // Inode, size, blocks, and the seconds of three timestamps.
+        let mut out = [inode, bytes, bytes / 512, 0, 0, 0]
             .map(u64::to_le_bytes)
             .concat();
-        // Three times in ns, mode, links, user, group, device, block size, flags.
+        // The timestamps' nanoseconds, mode, links, user, group, device, block size, flags.
         let rest = [0, 0, 0, mode, 1, 0, 0, 0, 4096, 0];
         out.extend(rest.map(u32::to_le_bytes).concat());
         out
     }
 
+    /// Handles a read. Its body has the file position at byte 8, and the length at byte 16.
     fn read(&self, request: &Request<'_>) -> Result<Vec<u8>, i32> {
         self.pass(Target::Read)?;
         let mut bytes = vec![0; request.u32_at(16).min(WRITE_MAX) as usize];
@@ -368,27 +393,29 @@ impl Server {
         Ok(bytes)
     }
 
+    /// Handles a write, and records it as unflushed. Blocks before the reply if this write reaches
+    /// the freeze threshold.
     fn write(&self, request: &Request<'_>) -> Result<Vec<u8>, i32> {
         let size = request.u32_at(16);
-        let data = request.body.get(40..40 + size as usize).ok_or(EIO)?;
+        let data = request.body.get(WRITE_HEADER_BYTES..WRITE_HEADER_BYTES + size as usize).ok_or(EIO)?;
         self.pass(match data.get(..8) {
             Some(b"CLGFRAME") => Target::JournalWrite,
             Some(b"CLGSGMAP") => Target::MapWrite,
             _ => Target::OtherWrite,
         })?;
-        let at = request.u64_at(8);
+        let position = request.u64_at(8);
         let mut faults = self.faults.lock();
         let mut before = vec![0; data.len()];
-        self.file.read_exact_at(&mut before, at).map_err(|_| EIO)?;
-        self.file.write_all_at(data, at).map_err(|_| EIO)?;
+        self.file.read_exact_at(&mut before, position).map_err(|_| EIO)?;
+        self.file.write_all_at(data, position).map_err(|_| EIO)?;
         faults.unflushed.push(Unflushed {
-            at,
+            at: position,
             before,
             after: data.to_vec(),
         });
         if faults
             .hold_at
-            .is_some_and(|at| faults.unflushed.len() >= at)
+            .is_some_and(|threshold| faults.unflushed.len() >= threshold)
         {
             faults.is_held = true;
             self.faults.changed.notify_all();
@@ -401,7 +428,8 @@ impl Server {
         Ok([size, 0].map(u32::to_le_bytes).concat())
     }
 
-    /// The image's own durability is of no interest: the machine stays up.
+    /// Handles a flush by clearing the list of unflushed writes. The image file needs no real
+    /// flush, because the machine stays up.
     fn sync(&self) -> Result<Vec<u8>, i32> {
         self.pass(Target::Flush)?;
         let mut faults = self.faults.lock();
@@ -410,23 +438,25 @@ impl Server {
         Ok(Vec::new())
     }
 
+    /// Applies the configured delay and the pending failure to a request.
+    ///
     /// # Errors
-    /// EIO, if it is this request's turn to fail.
-    fn pass(&self, target: Target) -> Result<(), i32> {
+    /// EIO, if this is the request that is to fail.
+    fn pass/*>inject_faults*/(&self, kind: Target) -> Result<(), i32> {
         let mut faults = self.faults.lock();
         let delay = faults.delay;
-        if !delay.is_zero() && target != Target::Read {
+        if !delay.is_zero() && kind != Target::Read {
             drop(faults);
             std::thread::sleep(delay);
             faults = self.faults.lock();
         }
         match faults.armed {
-            Some((armed, 0)) if armed == target => {
+            Some((armed, 0)) if armed == kind => {
                 faults.armed = None;
                 faults.failed += 1;
                 Err(EIO)
             }
-            Some((armed, skip)) if armed == target => {
+            Some((armed, skip)) if armed == kind => {
                 faults.armed = Some((armed, skip - 1));
                 Ok(())
             }
@@ -435,13 +465,15 @@ impl Server {
     }
 }
 
-fn init(request: &Request<'_>) -> Vec<u8> {
-    let ahead = request.u32_at(8);
-    // Reads and writes of 1 MiB, that is 256 pages.
+/// Encodes `fuse_init_out`, the reply to the kernel's first request.
+fn init/*>init_reply*/(request: &Request<'_>) -> Vec<u8> {
+    let readahead_bytes_max = request.u32_at(8);
+    // Allow reads and writes of 1 MiB, which is 256 pages.
     let flags = INIT_ASYNC_READ | INIT_BIG_WRITES | INIT_MAX_PAGES;
-    let mut out = [7, 31, ahead, flags & request.u32_at(12)]
+    let mut out = [7, 31, readahead_bytes_max, flags & request.u32_at(12)]
         .map(u32::to_le_bytes)
         .concat();
+    // The limit on background requests, and the congestion threshold.
     out.extend([16u16, 12].map(u16::to_le_bytes).concat());
     out.extend([WRITE_MAX, 1].map(u32::to_le_bytes).concat());
     out.extend([256u16, 0].map(u16::to_le_bytes).concat());
@@ -449,11 +481,13 @@ fn init(request: &Request<'_>) -> Vec<u8> {
     out
 }
 
+// Flags of the replies to INIT and OPEN, from `linux/fuse.h`.
 const INIT_ASYNC_READ: u32 = 1;
 const INIT_BIG_WRITES: u32 = 1 << 5;
 const INIT_MAX_PAGES: u32 = 1 << 22;
 const OPEN_DIRECT_IO: u32 = 1;
 
+// Opcodes, from `linux/fuse.h`.
 const LOOKUP: u32 = 1;
 const FORGET: u32 = 2;
 const GETATTR: u32 = 3;

@@ -1,4 +1,4 @@
-//! The file of a run's events.
+//! Writes the events of a run to a file, and checks them.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -8,15 +8,17 @@ use std::time::Instant;
 use crate::findings::Findings;
 use crate::{Anomalies, Counts, Event, Kind, Op};
 
-/// A history that is being written, and checked as it is.
+/// Records the events of clients in a file, and passes each one to the checker.
 pub struct History {
-    begin: Instant,
+    begin/*>started_at*/: Instant,
     path: PathBuf,
     file: BufWriter<File>,
-    findings: Findings,
+    findings/*>checker*/: Findings,
 }
 
 impl History {
+    /// Starts an empty history in the file at `path`.
+    ///
     /// # Errors
     /// If the file cannot be created.
     pub fn create(path: &Path) -> io::Result<Self> {
@@ -28,8 +30,10 @@ impl History {
         })
     }
 
+    /// Appends an event with the current time.
+    ///
     /// # Panics
-    /// If the file cannot be written: without a history there is no outcome.
+    /// If the file cannot be written, because a run without a history has no outcome.
     pub fn add(&mut self, process: u32, kind: Kind, op: Op) {
         let us = u64::try_from(self.begin.elapsed().as_micros()).unwrap_or(u64::MAX);
         let event = Event {
@@ -44,10 +48,10 @@ impl History {
         self.findings.apply(&event);
     }
 
-    /// What was found so far; the file is complete up to here.
+    /// Flushes the file, and returns the anomalies and record counts so far.
     ///
     /// # Panics
-    /// As [`History::add`].
+    /// If the file cannot be written.
     pub fn findings(&mut self) -> (&Anomalies, Counts) {
         let flushed = self.file.flush();
         flushed.unwrap_or_else(|e| panic!("write {}: {e}", self.path.display()));
@@ -59,15 +63,15 @@ impl History {
         &self.path
     }
 
-    /// Checks a history that was kept.
+    /// Checks the history file of an earlier run.
     ///
     /// # Errors
-    /// If the file cannot be read, or a line is no event.
-    pub fn check(path: &Path) -> io::Result<(Anomalies, Counts)> {
-        let mut findings = Findings::default();
+    /// If the file cannot be read, or a line is not an event.
+    pub fn check/*>check_file*/(path: &Path) -> io::Result<(Anomalies, Counts)> {
+        let mut checker = Findings::default();
         for line in BufReader::new(File::open(path)?).lines() {
-            findings.apply(&serde_json::from_str(&line?)?);
+            checker.apply(&serde_json::from_str(&line?)?);
         }
-        Ok((findings.anomalies().clone(), findings.counts()))
+        Ok((checker.anomalies().clone(), checker.counts()))
     }
 }

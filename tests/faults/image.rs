@@ -1,4 +1,5 @@
-//! The files of a stopped node: a copy is changed, started, and compared with what was in it.
+//! A saved data directory of a stopped node. A scenario corrupts a copy, starts a broker on it, and
+//! compares the served records with the original ones.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,34 +13,37 @@ use serde_json::Value;
 
 use crate::{Bench, Run, STYLES, Setup, pause, remove, value_of};
 
-/// Every record of the topic: partition, offset, value. No value: altered bytes.
-pub(crate) type Records = BTreeMap<(i32, i64), Option<u64>>;
+/// The value of each record of a topic, by partition and offset. `None` means altered bytes.
+pub(crate) type Records/*>TopicRecords*/ = BTreeMap<(i32, i64), Option<u64>>;
 
-/// A stopped node's directory, and what it serves when nothing is changed.
-pub(crate) struct Image {
+/// A saved copy of a stopped node's data directory, with the records that it holds when intact.
+pub(crate) struct Image/*>DataDirImage*/ {
     pub(crate) setup: Setup,
-    pub(crate) bench: Bench,
-    pub(crate) pristine: PathBuf,
+    pub(crate) bench/*>topic*/: Bench,
+    /// The unchanged copy of the data directory.
+    pub(crate) pristine/*>pristine_dir*/: PathBuf,
+    /// The records that a broker serves from the unchanged copy.
     pub(crate) records: Records,
 }
 
-/// What `log verify` says.
+/// The findings of `corelog log verify`.
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
-    pub(crate) count: usize,
-    /// Offsets of the topic that are named as lost, by partition.
-    pub(crate) lost: Vec<(i32, Range<i64>)>,
-    /// Something of the metadata is named as lost.
-    pub(crate) metadata: bool,
+pub(crate) struct Findings/*>VerifyReport*/ {
+    pub(crate) count/*>finding_count*/: usize,
+    /// The offset ranges that are reported as lost, each with its partition.
+    pub(crate) lost/*>lost_ranges*/: Vec<(i32, Range<i64>)>,
+    /// Whether a part of the metadata log is reported as lost.
+    pub(crate) metadata/*>has_lost_metadata*/: bool,
+    /// The command's JSON output.
     pub(crate) text: String,
 }
 
 impl Findings {
-    /// What `corelog log verify` says of a data directory.
+    /// Runs `corelog log verify` on the broker's data directory, and parses its output.
     ///
     /// # Errors
-    /// If it says anything but findings.
-    pub(crate) fn of(setup: &Setup) -> Result<Self, String> {
+    /// If the output is not a JSON list of findings.
+    pub(crate) fn of/*>from_data_dir*/(setup: &Setup) -> Result<Self, String> {
         let mut command = Command::new(&setup.binary);
         command.args(["log", "verify", "--format", "json"]);
         let output = command.arg(&setup.data).output();
@@ -61,37 +65,43 @@ impl Findings {
         Ok(findings)
     }
 
-    pub(crate) fn names(&self, partition: i32, offset: i64) -> Option<&Range<i64>> {
+    /// Returns the range of lost offsets that contains `offset`, if one is reported.
+    pub(crate) fn names/*>lost_range_containing*/(&self, partition: i32, offset: i64) -> Option<&Range<i64>> {
         let mut lost = self.lost.iter();
-        let found = lost.find(|(p, range)| *p == partition && range.contains(&offset));
-        found.map(|(_, range)| range)
+        let matching = lost.find(|(p, range)| *p == partition && range.contains(&offset));
+        matching.map(|(_, range)| range)
     }
 }
 
-/// What a broker on a changed copy serves.
+/// The result of reading a whole topic from a broker that runs on a changed copy.
 #[derive(Debug, Default)]
-pub(crate) struct Served {
+pub(crate) struct Served/*>ServedRecords*/ {
     pub(crate) records: Records,
-    /// Offsets that were refused, each with the error.
+    /// The error of each refused read, by partition and offset. Offset -1 means that the read of
+    /// the partition was abandoned.
     pub(crate) refused: BTreeMap<(i32, i64), String>,
-    /// Where each partition ends.
-    pub(crate) ends: BTreeMap<i32, i64>,
+    /// The latest offset of each partition.
+    pub(crate) ends/*>end_offsets*/: BTreeMap<i32, i64>,
 }
 
-/// Offsets that may be refused without being named before a partition is given up.
-const UNNAMED_MAX: u32 = 20;
+/// How many refused offsets that `log verify` did not report are skipped before the read of a
+/// partition is abandoned.
+const UNNAMED_MAX/*>UNREPORTED_REFUSALS_MAX*/: u32 = 20;
 
-/// As many records as make segments be sealed and journal files be used again.
+/// Enough records for segments to be sealed and journal files to be reused.
 pub(crate) const RECORDS_MANY: u32 = 9_000;
 
-/// As many as stay in the journal: nothing of them is in a segment yet.
+/// Few enough records that all stay in the journal, and none reaches a segment.
 pub(crate) const RECORDS_FEW: u32 = 600;
 
-/// A broker with small files, so that an image has every kind of them.
+/// The end of the metadata topic's id, which is the name of its directory.
+const METADATA_TOPIC_SUFFIX: &str = "-000000000001";
+
+/// Returns a broker setup with small journal files, so that an image has every kind of file.
 ///
 /// # Errors
 /// If the data directory cannot be emptied.
-pub(crate) fn small_files(run: &Run) -> Result<Setup, String> {
+pub(crate) fn small_files/*>setup_with_small_files*/(run: &Run) -> Result<Setup, String> {
     let mut setup = run.setup()?;
     setup.settings = vec![
         ("log.journal_file_bytes", "1MiB".to_owned()),
@@ -102,52 +112,53 @@ pub(crate) fn small_files(run: &Run) -> Result<Setup, String> {
 }
 
 impl Image {
-    /// Writes records under several styles, lets the journal be sealed, kills the broker.
+    /// Starts a broker, writes records with several producer modes, waits for the journal's seal,
+    /// kills the broker, and saves its data directory.
     ///
     /// # Errors
-    /// What keeps it from being made.
-    pub(crate) async fn make(run: &mut Run, records: u32) -> Result<Self, String> {
+    /// If one of these steps fails.
+    pub(crate) async fn make/*>create*/(run: &mut Run, record_count: u32) -> Result<Self, String> {
         let setup = small_files(run)?;
-        let bench = run.bench(&setup, 2)?;
+        let topic = run.bench(&setup, 2)?;
         let (broker, _) = setup.serve().await?;
-        let failed = |e: Error| format!("make an image: {e}");
+        let failed = |e: Error| format!("create an image: {e}");
         let segment = [("segment.bytes", "1048576")];
-        bench.create_topic(&segment).await.map_err(failed)?;
-        if records >= RECORDS_MANY {
-            // So much of it leaves the journal for a segment.
-            come_and_go(&bench, 300).await.map_err(failed)?;
+        topic.create_topic(&segment).await.map_err(failed)?;
+        if record_count >= RECORDS_MANY {
+            // Write so much metadata that it is settled from the journal into a segment.
+            come_and_go(&topic, 300).await.map_err(failed)?;
         }
-        for style in &STYLES[1..4] {
-            let written = bench.write(*style, records / 3, run.random.next_u64());
+        for mode in &STYLES[1..4] {
+            let written = topic.write(*mode, record_count / 3, run.random.next_u64());
             written.await.map_err(failed)?;
         }
-        bench.read_whole().await.map_err(failed)?;
-        // Longer than a journal waits with its seal.
+        topic.read_whole().await.map_err(failed)?;
+        // Wait for longer than a journal waits before it writes a seal.
         pause(Duration::from_millis(200)).await;
         broker.kill();
         let pristine = run.plan.dir.join("pristine");
-        Self::keep(setup, bench, pristine).await
+        Self::keep(setup, topic, pristine).await
     }
 
-    /// Keeps what the data directory holds now.
+    /// Copies the data directory to `pristine`, and reads the records that a broker serves from it.
     ///
     /// # Errors
-    /// If a broker does not serve it.
-    pub(crate) async fn keep(
+    /// If the directory is corrupt, or a broker does not serve all of it.
+    pub(crate) async fn keep/*>capture*/(
         setup: Setup,
-        bench: Bench,
+        topic: Bench,
         pristine: PathBuf,
     ) -> Result<Self, String> {
         copy(&setup.data, &pristine)?;
         let mut image = Self {
             setup,
-            bench,
+            bench: topic,
             pristine,
             records: Records::new(),
         };
         let findings = image.verify()?;
         if findings.count > 0 {
-            return Err(format!("an unchanged image is damaged: {}", findings.text));
+            return Err(format!("an unchanged image is corrupt: {}", findings.text));
         }
         let served = image.serve(&findings).await?;
         if !served.refused.is_empty() || served.records.values().any(Option::is_none) {
@@ -160,7 +171,7 @@ impl Image {
         Ok(image)
     }
 
-    /// Every file, from the image's root, with its bytes.
+    /// Returns the relative path and the size of each file in the image.
     ///
     /// # Errors
     /// If they cannot be listed.
@@ -168,7 +179,7 @@ impl Image {
         list(&self.pristine)
     }
 
-    /// A fresh copy in the data directory, to be changed.
+    /// Replaces the data directory with a fresh copy of the image, and returns its path.
     ///
     /// # Errors
     /// If it cannot be copied.
@@ -178,19 +189,19 @@ impl Image {
         Ok(&self.setup.data)
     }
 
-    /// See [`Findings::of`].
+    /// Runs `corelog log verify` on the data directory.
     ///
     /// # Errors
-    /// As it has.
+    /// The errors of [`Findings::of`].
     pub(crate) fn verify(&self) -> Result<Findings, String> {
         Findings::of(&self.setup)
     }
 
-    /// Starts a broker on the data directory, reads everything, and kills it.
+    /// Starts a broker on the data directory, reads all partitions, and kills the broker.
     ///
     /// # Errors
-    /// If it does not start: that is a refusal, in its own words.
-    pub(crate) async fn serve(&self, findings: &Findings) -> Result<Served, String> {
+    /// If the broker does not start. The message ends with the last line of its log.
+    pub(crate) async fn serve/*>start_and_read*/(&self, findings: &Findings) -> Result<Served, String> {
         let (broker, _) = self.setup.serve().await?;
         let mut served = Served::default();
         for partition in 0..self.bench.partitions {
@@ -203,26 +214,28 @@ impl Image {
         Ok(served)
     }
 
-    async fn read(
+    /// Reads one partition into `served`. After a refusal, it continues behind the range that
+    /// `findings` reports as lost, or else at the next offset.
+    async fn read/*>read_partition*/(
         &self,
         partition: i32,
         findings: &Findings,
         served: &mut Served,
     ) -> Result<(), Error> {
         let client = self.bench.client(Duration::from_millis(400)).await?;
-        let place = self.bench.partition(partition);
-        let asked = vec![(place.clone(), OffsetAt::Latest)];
+        let topic_partition = self.bench.partition(partition);
+        let request = vec![(topic_partition.clone(), OffsetAt::Latest)];
         let mut end = 0;
-        for (_, found) in client.list_offsets(asked, Isolation::Uncommitted).await {
-            end = found?.offset.map_or(0, |offset| offset.0);
+        for (_, result) in client.list_offsets(request, Isolation::Uncommitted).await {
+            end = result?.offset.map_or(0, |offset| offset.0);
         }
         served.ends.insert(partition, end);
-        // What is refused is refused again at once: there is no point in trying long.
+        // A refused read is refused again at once, so retry only briefly.
         let client = self.bench.client(Duration::from_millis(30)).await?;
-        let mut at = 0;
-        let mut unnamed = 0;
-        while at < end {
-            let mut consumer = self.bench.consumer(&client, &[(partition, at)]).await?;
+        let mut next_offset = 0;
+        let mut unreported_count = 0;
+        while next_offset < end {
+            let mut consumer = self.bench.consumer(&client, &[(partition, next_offset)]).await?;
             let error = loop {
                 match consumer.poll().await {
                     Ok(records) => {
@@ -233,21 +246,22 @@ impl Image {
                     }
                     Err(error) => break Some(error),
                 }
-                at = consumer.position(&place).map_or(at, |position| position.0);
-                if at >= end {
+                next_offset = consumer.position(&topic_partition).map_or(next_offset, |position| position.0);
+                if next_offset >= end {
                     break None;
                 }
             };
             if let Some(error) = error {
                 if matches!(error.kind, corelog_client::Kind::Record(_)) {
-                    // The client has found what the broker must not have served.
-                    served.records.insert((partition, at), None);
+                    // The client has detected a corrupt batch, which the broker should never have
+                    // served.
+                    served.records.insert((partition, next_offset), None);
                 }
-                served.refused.insert((partition, at), error.to_string());
-                let named = findings.names(partition, at).map(|range| range.end);
-                unnamed += u32::from(named.is_none());
-                at = named.unwrap_or(at + 1);
-                if unnamed > UNNAMED_MAX {
+                served.refused.insert((partition, next_offset), error.to_string());
+                let lost_end = findings.names(partition, next_offset).map(|range| range.end);
+                unreported_count += u32::from(lost_end.is_none());
+                next_offset = lost_end.unwrap_or(next_offset + 1);
+                if unreported_count > UNNAMED_MAX {
                     return Err(error);
                 }
             }
@@ -257,58 +271,60 @@ impl Image {
 }
 
 impl Findings {
-    fn take(&mut self, value: &Value) {
-        let path = value["path"].as_str().unwrap_or_default();
-        let Some((_, below)) = path.split_once("/topics/") else {
+    /// Records the lost offsets of one JSON finding, if it concerns a file of a partition.
+    fn take/*>add_finding*/(&mut self, finding: &Value) {
+        let path = finding["path"].as_str().unwrap_or_default();
+        let Some((_, relative_path)) = path.split_once("/topics/") else {
             return;
         };
-        let mut parts = below.split('/');
+        let mut parts = relative_path.split('/');
         let topic = parts.next().unwrap_or_default();
         let partition = parts.next().and_then(|part| part.parse::<i32>().ok());
-        let offsets = (value["offsets"][0].as_i64(), value["offsets"][1].as_i64());
-        let (Some(partition), (Some(from), Some(to))) = (partition, offsets) else {
+        let offsets = (finding["offsets"][0].as_i64(), finding["offsets"][1].as_i64());
+        let (Some(partition), (Some(start), Some(end))) = (partition, offsets) else {
             return;
         };
-        if topic.ends_with("-000000000001") {
+        if topic.ends_with(METADATA_TOPIC_SUFFIX) {
             self.metadata = true;
         } else {
-            self.lost.push((partition, from..to));
+            self.lost.push((partition, start..end));
         }
     }
 }
 
-/// Every file below a folder, from there, with its bytes.
+/// Returns the relative path and the size of each file under `dir`, sorted by path.
 ///
 /// # Errors
 /// If they cannot be listed.
-pub(crate) fn list(dir: &Path) -> Result<Vec<(PathBuf, u64)>, String> {
+pub(crate) fn list/*>list_files*/(dir: &Path) -> Result<Vec<(PathBuf, u64)>, String> {
     let mut files = Vec::new();
     walk(dir, &mut files)?;
     for (path, _) in &mut files {
-        *path = path.strip_prefix(dir).expect("it lies below").to_owned();
+        *path = path.strip_prefix(dir).expect("the file is under `dir`").to_owned();
     }
     files.sort();
     Ok(files)
 }
 
-fn walk(dir: &Path, found: &mut Vec<(PathBuf, u64)>) -> Result<(), String> {
+/// Appends the path and the size of each file under `dir` to `files`, recursively.
+fn walk/*>collect_files*/(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> Result<(), String> {
     let failed = |e: std::io::Error| format!("{}: {e}", dir.display());
     for entry in fs::read_dir(dir).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         if path.is_dir() {
-            walk(&path, found)?;
+            walk(&path, files)?;
         } else {
             let bytes = fs::metadata(&path).map_err(failed)?.len();
-            found.push((path, bytes));
+            files.push((path, bytes));
         }
     }
     Ok(())
 }
 
-/// Makes `count` topics and deletes them again, so that the metadata is more than a few records.
-async fn come_and_go(bench: &Bench, count: usize) -> Result<(), Error> {
-    let client = bench.client(Duration::from_secs(20)).await?;
-    let names: Vec<String> = (0..count).map(|at| format!("{at:0>200}")).collect();
+/// Creates and deletes `count` topics with long names, to grow the metadata log.
+async fn come_and_go/*>create_and_delete_topics*/(topic: &Bench, count: usize) -> Result<(), Error> {
+    let client = topic.client(Duration::from_secs(20)).await?;
+    let names: Vec<String> = (0..count).map(|number| format!("{number:0>200}")).collect();
     let topics = names.iter().map(|name| NewTopic {
         name: name.clone(),
         partitions: Some(1),
@@ -326,16 +342,16 @@ async fn come_and_go(bench: &Bench, count: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Copies a folder with everything in it.
+/// Replaces the directory `to` with a copy of all files under `from`.
 ///
 /// # Errors
 /// If anything cannot be copied.
-pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), String> {
+pub(crate) fn copy/*>copy_dir*/(from: &Path, to: &Path) -> Result<(), String> {
     remove(to)?;
     let mut files = Vec::new();
     walk(from, &mut files)?;
     for (path, _) in files {
-        let target = to.join(path.strip_prefix(from).expect("it lies below"));
+        let target = to.join(path.strip_prefix(from).expect("the file is under `from`"));
         let failed = |e: std::io::Error| format!("copy {}: {e}", path.display());
         fs::create_dir_all(target.parent().unwrap_or(to)).map_err(failed)?;
         fs::copy(&path, &target).map_err(failed)?;

@@ -1,24 +1,26 @@
-//! The verdict on a changed image: damage is named and refused, or nothing is lost.
+//! Checks a changed data directory: either the corruption is reported and reads of it are refused,
+//! or no record is lost.
 
 use std::fmt;
 
 use crate::image::{Findings, Image, Served};
-use crate::{Anomalies, Name};
+use crate::{Anomalies, AnomalyKind};
 
-/// What became of one change.
+/// How `log verify` and the broker handled one change to a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Verdict {
-    /// Nobody noticed, and every record is served as it was.
+pub(crate) enum Verdict/*>CorruptionVerdict*/ {
+    /// `log verify` reports nothing, and every record is served unchanged.
     Equal,
-    /// `log verify` names it, and every record is served as it was.
+    /// `log verify` reports the change, and every record is served unchanged.
     NamedEqual,
-    /// `log verify` names it; what is lost is refused, everything else is served as it was.
+    /// `log verify` reports the change. Lost records are refused, and all others are served
+    /// unchanged.
     Refused,
-    /// `log verify` names it, and the broker does not start.
+    /// `log verify` reports the change, and the broker does not start.
     NotStarted,
     /// The broker does not start, and `log verify` finds nothing.
     NotStartedUnnamed,
-    /// An anomaly.
+    /// The check has found an anomaly.
     Wrong,
 }
 
@@ -35,27 +37,29 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Verifies and serves the data directory as it is now. `site` says what was changed.
-pub(crate) async fn judge(image: &Image, site: &str, anomalies: &mut Anomalies) -> Verdict {
+/// Runs `log verify` and a broker on the changed data directory, and compares their results with
+/// the image. `change` describes the change in the messages of anomalies.
+pub(crate) async fn judge/*>check_corruption*/(image: &Image, change: &str, anomalies: &mut Anomalies) -> Verdict {
     let findings = match image.verify() {
         Ok(findings) => findings,
-        Err(what) => {
-            anomalies.add(Name::Unavailable, || format!("{site}: {what}"));
+        Err(error) => {
+            anomalies.add(AnomalyKind::Unavailable, || format!("{change}: {error}"));
             return Verdict::Wrong;
         }
     };
     let served = match image.serve(&findings).await {
         Ok(served) => served,
-        Err(what) if what.contains("panicked") || !what.contains("corelog: ") => {
-            anomalies.add(Name::Unavailable, || format!("{site}: {what}"));
+        // A broker may refuse to start, but only with an error message of its own.
+        Err(error) if error.contains("panicked") || !error.contains("corelog: ") => {
+            anomalies.add(AnomalyKind::Unavailable, || format!("{change}: {error}"));
             return Verdict::Wrong;
         }
         Err(_) if findings.count > 0 => return Verdict::NotStarted,
         Err(_) => return Verdict::NotStartedUnnamed,
     };
-    let before = anomalies.total();
-    let missing = compare(image, &findings, &served, site, anomalies);
-    if anomalies.total() > before {
+    let anomalies_before = anomalies.total();
+    let missing = compare(image, &findings, &served, change, anomalies);
+    if anomalies.total() > anomalies_before {
         Verdict::Wrong
     } else if missing > 0 {
         Verdict::Refused
@@ -66,22 +70,23 @@ pub(crate) async fn judge(image: &Image, site: &str, anomalies: &mut Anomalies) 
     }
 }
 
-/// How many records are missing, as they may.
-fn compare(
+/// Adds an anomaly for each record that is altered or new, and for each loss that is not both
+/// reported and refused. Returns the number of missing records.
+fn compare/*>compare_records*/(
     image: &Image,
     findings: &Findings,
     served: &Served,
-    site: &str,
+    change: &str,
     anomalies: &mut Anomalies,
 ) -> u64 {
     for ((partition, offset), value) in &served.records {
         match image.records.get(&(*partition, *offset)) {
             Some(expected) if expected == value => {}
-            Some(expected) => anomalies.add(Name::Altered, || {
-                format!("{site}: {partition}/{offset} is {value:?}, was {expected:?}")
+            Some(expected) => anomalies.add(AnomalyKind::Altered, || {
+                format!("{change}: {partition}/{offset} is {value:?}, was {expected:?}")
             }),
-            None => anomalies.add(Name::InconsistentOffsets, || {
-                format!("{site}: {partition}/{offset} is {value:?}, was nothing")
+            None => anomalies.add(AnomalyKind::InconsistentOffsets, || {
+                format!("{change}: {partition}/{offset} is {value:?}, was nothing")
             }),
         }
     }
@@ -91,28 +96,29 @@ fn compare(
             continue;
         }
         missing += 1;
-        let named = findings.names(*partition, *offset);
-        if named.is_none() && !findings.metadata {
+        let lost_range = findings.names(*partition, *offset);
+        if lost_range.is_none() && !findings.metadata {
             let refused = served
                 .refused
                 .range((*partition, -1)..=(*partition, *offset));
             let refused = refused.last();
-            anomalies.add(Name::LostWrite, || {
+            anomalies.add(AnomalyKind::LostWrite, || {
                 let ends = &served.ends;
                 let text = &findings.text;
                 format!(
-                    "{site}: {partition}/{offset} is gone and not named; refused {refused:?}, \
+                    "{change}: {partition}/{offset} is lost and not reported; refused {refused:?}, \
                      ends {ends:?}, verify {text}"
                 )
             });
         }
-        // Named, but whoever reads on to it is told of an end, not of damage.
-        if let Some(range) = named {
+        // A reported loss must also be refused. Otherwise a consumer sees the end of the partition
+        // instead of an error.
+        if let Some(range) = lost_range {
             let refused = (*partition, range.start)..(*partition, range.end);
             if served.refused.range(refused).next().is_none() {
                 let end = served.ends.get(partition).copied();
-                anomalies.add(Name::Unseen, || {
-                    format!("{site}: {partition}/{offset} is named and not refused, end {end:?}")
+                anomalies.add(AnomalyKind::Unseen, || {
+                    format!("{change}: {partition}/{offset} is reported but not refused, end {end:?}")
                 });
             }
         }

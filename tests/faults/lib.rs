@@ -1,16 +1,19 @@
-//! Faults against the real process: what was acknowledged must be read back.
+//! Injects faults into real broker processes, and checks that acknowledged records can be read
+//! back.
 //!
-//! A scenario starts the binary, drives it over sockets with producers and consumers that write a
-//! history, injects one kind of fault, heals it, reads everything, and has the history checked by
-//! the names of `docs/internals/testing.md`. It owns its data directory, its ports and the processes that
-//! it started. It never looks into the broker's memory and shares no code with what it tests but
-//! the client and the record format.
+//! A scenario starts the binary, and runs producers and consumers that record a history. It injects
+//! one kind of fault, heals it, and reads everything. Then the history is checked for the anomalies
+//! that `docs/internals/testing.md` lists.
+//!
+//! A scenario owns its data directory, its ports and the processes that it started. It never
+//! inspects the broker's memory. It shares only the client and the record format with the code
+//! under test.
 
 mod anomaly;
 mod broker;
 mod cluster;
 mod event;
-mod findings;
+mod findings/*>event_checker*/;
 mod frames;
 mod fuse;
 mod history;
@@ -18,7 +21,7 @@ mod history;
 mod history_test;
 mod host;
 mod image;
-mod judge;
+mod judge/*>corruption*/;
 mod load;
 mod metrics;
 mod mount;
@@ -29,13 +32,13 @@ mod process;
 mod run;
 pub mod scenarios;
 mod secured;
-mod stream;
+mod stream/*>bulk_stream*/;
 mod traffic;
 mod transactor;
 mod value;
 mod writer;
 
-pub use anomaly::{Anomalies, Anomaly, Name};
+pub use anomaly::{Anomalies, Anomaly, AnomalyKind};
 pub use broker::{Broker, Setup};
 pub use event::{Acks, Event, Kind, Op, Place, Seen};
 pub use findings::Counts;

@@ -1,4 +1,4 @@
-//! Producers and consumers that write down what they do.
+//! Producers and consumers that record their operations in a history.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -17,32 +17,34 @@ use crate::value::value_of;
 use crate::writer::Writer;
 use crate::{Acks, History, Kind, Op, Seen, pause};
 
-/// What a scenario's clients share.
+/// A topic under test, with the history in which all its clients record their operations. Clones
+/// share the history.
 #[derive(Clone)]
-pub struct Bench {
-    /// Of one broker, or of all nodes of a cluster.
+pub struct Bench/*>CheckedTopic*/ {
+    /// The Kafka addresses of the single broker, or of all nodes of the cluster.
     pub addresses: Vec<String>,
-    pub topic: String,
-    pub partitions: i32,
-    /// Of consumers.
+    pub topic/*>name*/: String,
+    pub partitions/*>partition_count*/: i32,
+    /// The isolation level of the consumers.
     pub isolation: Isolation,
     history: Arc<Mutex<History>>,
-    processes: Arc<AtomicU32>,
-    /// How sends that are not ok ended, by the error's code or kind.
-    errors: Arc<Mutex<BTreeMap<String, u64>>>,
+    /// The last process number that was given to a client of the history.
+    processes/*>last_process*/: Arc<AtomicU32>,
+    /// The number of unacknowledged sends, by error code or kind.
+    errors/*>send_errors*/: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
-/// How a producer writes.
+/// The acks and the retry behaviour of a producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Style {
-    /// Acks all; tries until it is delivered.
+pub enum Style/*>ProducerMode*/ {
+    /// Uses idempotence and `acks=all`, and retries until the record is delivered.
     Idempotent,
-    /// Tries once.
+    /// Sends each record once, without retries.
     Once(Acks),
 }
 
-/// All of them, for a mixed load.
-pub const STYLES: [Style; 5] = [
+/// The producers of a mixed load, which covers every mode.
+pub const STYLES/*>PRODUCER_MODES*/: [Style; 5] = [
     Style::Idempotent,
     Style::Idempotent,
     Style::Once(Acks::Leader),
@@ -50,21 +52,25 @@ pub const STYLES: [Style; 5] = [
     Style::Once(Acks::Leader),
 ];
 
-/// How long a client is refused before that counts.
-const CONNECT_FOR: Duration = Duration::from_secs(5);
+/// How long a new client retries to connect.
+const CONNECT_FOR/*>CONNECT_TIMEOUT*/: Duration = Duration::from_secs(5);
+/// A producer sends fewer records than this in a burst, and then pauses for a random time.
+const BURST_RECORDS_MAX: u64 = 32;
+const BURST_PAUSE_US_MAX: u64 = 20_000;
 
-/// Clients that are at work.
-pub struct Load {
+/// Producers and consumers that run in the background until they are stopped.
+pub struct Load/*>ClientLoad*/ {
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
 }
 
 impl Bench {
-    pub fn new(addresses: Vec<String>, topic: &str, partitions: i32, history: History) -> Self {
+    /// Describes a topic without creating it on the brokers.
+    pub fn new(addresses: Vec<String>, name: &str, partition_count: i32, history: History) -> Self {
         Self {
             addresses,
-            topic: topic.to_owned(),
-            partitions,
+            topic: name.to_owned(),
+            partitions: partition_count,
             isolation: Isolation::Uncommitted,
             history: Arc::new(Mutex::new(history)),
             processes: Arc::default(),
@@ -72,17 +78,19 @@ impl Bench {
         }
     }
 
+    /// Locks the shared history.
     pub fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many sends were not acknowledged, by the error's code or kind.
-    pub fn errors(&self) -> BTreeMap<String, u64> {
+    /// Returns the number of unacknowledged sends, by error code or kind.
+    pub fn errors/*>send_errors*/(&self) -> BTreeMap<String, u64> {
         let errors = self.errors.lock();
         errors.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn count_error(&self, error: &Error) {
+    /// Counts an unacknowledged send under its error code, or else under its kind.
+    pub(crate) fn count_error/*>count_send_error*/(&self, error: &Error) {
         let name = match error.code() {
             Some(code) => code.to_string(),
             None => format!("{:?}", error.kind),
@@ -92,37 +100,40 @@ impl Bench {
         *errors.entry(name).or_default() += 1;
     }
 
-    pub fn fault(&self, what: impl Into<String>) {
-        let what = what.into();
-        self.history().add(0, Kind::Info, Op::Fault { what });
+    /// Adds a note about a fault to the history.
+    pub fn fault/*>record_fault*/(&self, description: impl Into<String>) {
+        let description = description.into();
+        self.history().add(0, Kind::Info, Op::Fault { what: description });
     }
 
-    pub(crate) fn process(&self) -> u32 {
+    /// Allocates the history's process number for a new client. Numbers start at 1.
+    pub(crate) fn process/*>next_process*/(&self) -> u32 {
         self.processes.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// A client that tries for `retry_for`.
+    /// Connects a new client, which retries its requests for `retry_for`.
     ///
     /// # Errors
     /// If the broker cannot be reached.
-    pub async fn client(&self, retry_for: Duration) -> Result<Client, Error> {
+    pub async fn client/*>connect*/(&self, retry_for: Duration) -> Result<Client, Error> {
         let options = Options {
             retry_for,
             request_timeout: match self.addresses.len() {
                 1 => Duration::from_secs(20),
-                // Others lead what a node that is silent has led.
+                // Time out early, because other nodes take over the partitions of an unresponsive
+                // node.
                 _ => Duration::from_secs(2),
             },
             backoff_min: Duration::from_millis(10),
             backoff_max: Duration::from_millis(100),
             ..Options::default()
         };
-        // When a broker has recovered, the listener that said so goes, and with it connections that
-        // nobody has taken yet.
-        let since = Instant::now();
+        // At the end of its recovery, a broker closes the listener that it used meanwhile. That
+        // drops the connections that were not accepted yet, so retry.
+        let started = Instant::now();
         loop {
             match Client::connect(&self.addresses, options.clone()).await {
-                Err(error) if error.is_retriable() && since.elapsed() < CONNECT_FOR => {
+                Err(error) if error.is_retriable() && started.elapsed() < CONNECT_FOR => {
                     pause(Duration::from_millis(10)).await;
                 }
                 connected => return connected,
@@ -130,17 +141,17 @@ impl Bench {
         }
     }
 
-    /// Creates the topic and waits for its leaders.
+    /// Creates the topic, and waits until its partitions have leaders.
     ///
     /// # Errors
-    /// If that is refused.
+    /// If the cluster refuses the topic.
     pub async fn create_topic(&self, configs: &[(&str, &str)]) -> Result<(), Error> {
         let client = self.client(Duration::from_secs(20)).await?;
         let configs = configs.iter().map(|(k, v)| (k.to_string(), v.to_string()));
         let topic = NewTopic {
             name: self.topic.clone(),
             partitions: Some(self.partitions),
-            // On every node, so that as many may be away as the cluster can spare.
+            // A replica on every node lets the topic tolerate as many failures as the cluster does.
             replicas: i16::try_from(self.addresses.len()).ok(),
             configs: configs.collect(),
         };
@@ -151,100 +162,101 @@ impl Bench {
         client.topics(TopicFilter::Named(&names)).await.map(drop)
     }
 
-    pub(crate) fn partition(&self, partition: i32) -> TopicPartition {
+    pub(crate) fn partition/*>topic_partition*/(&self, partition: i32) -> TopicPartition {
         TopicPartition::new(self.topic.clone(), PartitionIndex(partition))
     }
 
-    /// Starts one producer of each style and `consumers` readers of everything.
+    /// Starts one producer per element of `modes`, and `consumer_count` consumers of all
+    /// partitions.
     ///
     /// # Errors
     /// If the broker cannot be reached.
-    pub async fn start(&self, styles: &[Style], consumers: u32, seed: u64) -> Result<Load, Error> {
+    pub async fn start/*>start_load*/(&self, modes: &[Style], consumer_count: u32, seed: u64) -> Result<Load, Error> {
         let (stop, stopped) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let mut random = Random::new(seed);
-        for style in styles {
+        for mode in modes {
             let client = self.client(Duration::from_secs(30)).await?;
             let task = produce(
                 self.clone(),
                 client,
-                *style,
+                *mode,
                 random.next_u64(),
                 stopped.clone(),
             );
             tasks.spawn(task);
         }
-        for _ in 0..consumers {
+        for _ in 0..consumer_count {
             let client = self.client(Duration::from_secs(30)).await?;
             tasks.spawn(consume(self.clone(), client, stopped.clone()));
         }
         Ok(Load { stop, tasks })
     }
 
-    /// Writes `count` records, one after the other to a random partition each, and waits for all of
-    /// them. Gives how many were acknowledged.
+    /// Sends `count` records, each to a random partition, and waits for all results. Returns how
+    /// many were acknowledged.
     ///
     /// # Errors
     /// If the broker cannot be reached.
-    pub async fn write(&self, style: Style, count: u32, seed: u64) -> Result<u32, Error> {
+    pub async fn write(&self, mode: Style, count: u32, seed: u64) -> Result<u32, Error> {
         let client = self.client(Duration::from_secs(30)).await?;
-        let mut writer = Writer::new(self.clone(), &client, style, seed);
+        let mut writer = Writer::new(self.clone(), &client, mode, seed);
         for _ in 0..count {
             writer.send().await;
         }
         Ok(writer.finish().await)
     }
 
-    /// Waits until every partition takes a record.
+    /// Writes one record to each partition, and waits for the acknowledgements.
     ///
     /// # Errors
-    /// If one takes none.
-    pub(crate) async fn write_each(&self) -> Result<(), String> {
+    /// If a record is not acknowledged.
+    pub(crate) async fn write_each/*>write_to_each_partition*/(&self) -> Result<(), String> {
         let client = self.client(Duration::from_secs(30)).await;
         let client = client.map_err(|e| format!("connect: {e}"))?;
         let mut writer = Writer::new(self.clone(), &client, Style::Idempotent, 0);
         for partition in 0..self.partitions {
             writer.send_to(partition).await;
         }
-        let taken = writer.finish().await;
-        let all = self.partitions.unsigned_abs();
-        if taken == all {
+        let acknowledged = writer.finish().await;
+        let expected = self.partitions.unsigned_abs();
+        if acknowledged == expected {
             Ok(())
         } else {
-            Err(format!("{taken} of {all} partitions take a record"))
+            Err(format!("only {acknowledged} of {expected} partitions accepted a record"))
         }
     }
 
-    /// Reads every partition from its begin to its end.
+    /// Reads every partition from offset 0 to its end, and records these full reads in the history.
     ///
     /// # Errors
-    /// What the broker says instead of serving.
-    pub async fn read_whole(&self) -> Result<(), Error> {
+    /// If the broker cannot be reached, or refuses a read.
+    pub async fn read_whole/*>read_all*/(&self) -> Result<(), Error> {
         let client = self.client(Duration::from_secs(20)).await?;
         let process = self.process();
         for partition in 0..self.partitions {
-            let whole = |end| Op::Whole { partition, end };
-            self.history().add(process, Kind::Invoke, whole(0));
-            let place = self.partition(partition);
-            let asked = vec![(place.clone(), OffsetAt::Latest)];
+            let full_read = |end| Op::Whole { partition, end };
+            self.history().add(process, Kind::Invoke, full_read(0));
+            let topic_partition = self.partition(partition);
+            let request = vec![(topic_partition.clone(), OffsetAt::Latest)];
             let mut end = Offset(0);
-            for (_, found) in client.list_offsets(asked, Isolation::Uncommitted).await {
-                end = found?.offset.unwrap_or_default();
+            for (_, result) in client.list_offsets(request, Isolation::Uncommitted).await {
+                end = result?.offset.unwrap_or_default();
             }
             let mut consumer = self.assign(&client, process, &[(partition, 0)]).await?;
-            while consumer.position(&place).is_some_and(|at| at < end) {
+            while consumer.position(&topic_partition).is_some_and(|position| position < end) {
                 let records = consumer.poll().await?;
                 self.polled(process, &records);
             }
-            self.history().add(process, Kind::Ok, whole(end.0));
+            self.history().add(process, Kind::Ok, full_read(end.0));
         }
         Ok(())
     }
 
-    /// Reads the first records of each partition, and writes nothing down.
+    /// Reads the first records of each partition, without recording them in the history.
     ///
     /// # Errors
-    /// What the broker says instead of serving.
+    /// If the broker cannot be reached, or refuses a read.
     pub async fn read_first(&self) -> Result<(), Error> {
         let client = self.client(Duration::from_secs(20)).await?;
         for partition in 0..self.partitions {
@@ -254,7 +266,9 @@ impl Bench {
         Ok(())
     }
 
-    pub(crate) async fn assign(
+    /// Creates a consumer at these pairs of partition and offset, and records the seeks in the
+    /// history.
+    pub(crate) async fn assign/*>assign_consumer*/(
         &self,
         client: &Client,
         process: u32,
@@ -270,11 +284,11 @@ impl Bench {
         Ok(consumer)
     }
 
-    /// A consumer that writes nothing down.
+    /// Creates a consumer at these pairs of partition and offset, without an event in the history.
     ///
     /// # Errors
-    /// If the topic is not there.
-    pub(crate) async fn consumer(
+    /// If the topic does not exist.
+    pub(crate) async fn consumer/*>unrecorded_consumer*/(
         &self,
         client: &Client,
         positions: &[(i32, i64)],
@@ -291,89 +305,92 @@ impl Bench {
         Consumer::assign(client, options, assignments.collect()).await
     }
 
-    pub(crate) fn polled(&self, process: u32, records: &[ConsumedRecord]) {
+    /// Adds a poll to the history, unless it is empty. All `records` must be from one partition.
+    pub(crate) fn polled/*>record_poll*/(&self, process: u32, records: &[ConsumedRecord]) {
         let Some(first) = records.first() else {
             return;
         };
-        let seen = records.iter().map(|record| Seen {
+        let polled = records.iter().map(|record| Seen {
             offset: record.offset.0,
             value: record.value.as_deref().and_then(value_of),
         });
         let op = Op::Poll {
             partition: first.partition.partition.0,
-            records: seen.collect(),
+            records: polled.collect(),
         };
         self.history().add(process, Kind::Ok, op);
     }
 }
 
 impl Load {
-    /// Adds a client, which ends once it reads true.
-    pub(crate) fn add<F>(&mut self, work: impl FnOnce(watch::Receiver<bool>) -> F)
+    /// Spawns another client task. The task must end once its receiver holds true.
+    pub(crate) fn add/*>spawn*/<F>(&mut self, work: impl FnOnce(watch::Receiver<bool>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         self.tasks.spawn(work(self.stop.subscribe()));
     }
 
-    /// Lets the clients end what they have begun, and waits for them.
+    /// Signals the clients to stop, and waits until they have completed their operations.
     ///
     /// # Panics
-    /// If a client's task did.
+    /// If a client's task has panicked.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
-        while let Some(ended) = self.tasks.join_next().await {
-            ended.expect("clients do not panic");
+        while let Some(result) = self.tasks.join_next().await {
+            result.expect("clients do not panic");
         }
     }
 }
 
+/// Sends bursts of records to random partitions until `stopped` holds true.
 async fn produce(
-    bench: Bench,
+    topic: Bench,
     client: Client,
-    style: Style,
+    mode: Style,
     seed: u64,
     stopped: watch::Receiver<bool>,
 ) {
     let mut random = Random::new(seed);
-    let mut writer = Writer::new(bench, &client, style, random.next_u64());
+    let mut writer = Writer::new(topic, &client, mode, random.next_u64());
     while !*stopped.borrow() {
-        for _ in 0..random.below(32) {
+        for _ in 0..random.below(BURST_RECORDS_MAX) {
             writer.send().await;
         }
-        pause(Duration::from_micros(random.below(20_000))).await;
+        pause(Duration::from_micros(random.below(BURST_PAUSE_US_MAX))).await;
     }
     writer.finish().await;
 }
 
-/// Reads everything from the begin on, and goes on where it was after an error.
-async fn consume(bench: Bench, client: Client, mut stopped: watch::Receiver<bool>) {
-    let process = bench.process();
-    let mut positions: BTreeMap<i32, i64> = (0..bench.partitions).map(|p| (p, 0)).collect();
+/// Consumes all partitions from offset 0 until `stopped` holds true. After an error, it resumes at
+/// its last positions.
+async fn consume(topic: Bench, client: Client, mut stopped: watch::Receiver<bool>) {
+    let process = topic.process();
+    let mut positions: BTreeMap<i32, i64> = (0..topic.partitions).map(|p| (p, 0)).collect();
     while !*stopped.borrow() {
-        let places: Vec<(i32, i64)> = positions.iter().map(|(p, at)| (*p, *at)).collect();
-        let read = read_on(&bench, &client, process, &places, &mut positions);
+        let start_offsets: Vec<(i32, i64)> = positions.iter().map(|(p, offset)| (*p, *offset)).collect();
+        let read = read_on(&topic, &client, process, &start_offsets, &mut positions);
         let error = tokio::select! {
             Err(error) = read => error,
             _ = stopped.changed() => return,
         };
-        bench.fault(format!("consumer {process}: {error}"));
+        topic.fault(format!("consumer {process}: {error}"));
         pause(Duration::from_millis(20)).await;
     }
 }
 
-/// Never ends but by an error.
-async fn read_on(
-    bench: &Bench,
+/// Polls from `start_offsets` on, records each poll in the history, and advances `positions`.
+async fn read_on/*>poll_until_error*/(
+    topic: &Bench,
     client: &Client,
     process: u32,
-    places: &[(i32, i64)],
+    start_offsets: &[(i32, i64)],
     positions: &mut BTreeMap<i32, i64>,
 ) -> Result<std::convert::Infallible, Error> {
-    let mut consumer = bench.assign(client, process, places).await?;
+    let mut consumer = topic.assign(client, process, start_offsets).await?;
     loop {
         let records = consumer.poll().await?;
-        bench.polled(process, &records);
+        topic.polled(process, &records);
         if let Some(last) = records.last() {
             positions.insert(last.partition.partition.0, last.offset.0 + 1);
         }

@@ -1,4 +1,4 @@
-//! What a broker says of itself at its HTTP port.
+//! Reads a broker's metrics and readiness from its HTTP listener.
 
 use std::time::Duration;
 
@@ -8,31 +8,32 @@ use tokio::time::timeout;
 
 use crate::Setup;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const ANSWER_WITHIN/*>RESPONSE_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// A figure of each core that has one.
+/// Returns the value of each series of the metric `name`, such as one per core.
 ///
 /// # Errors
-/// If the broker does not answer.
-pub(crate) async fn figures(setup: &Setup, name: &str) -> Result<Vec<u64>, String> {
+/// If the broker does not respond.
+pub(crate) async fn figures/*>metric_values*/(setup: &Setup, name: &str) -> Result<Vec<u64>, String> {
     let text = timeout(ANSWER_WITHIN, get(&setup.http(), "/metrics")).await;
-    let text = text.map_err(|_| "no answer at the HTTP port")?;
-    let text = text.map_err(|e| format!("ask for metrics: {e}"))?;
-    let lines = text.lines().filter_map(|line| {
-        let (of, value) = line.split_once(' ')?;
-        let is_it = of.split('{').next() == Some(name);
-        is_it.then(|| value.trim().parse().ok())?
+    let text = text.map_err(|_| "no response from the HTTP port")?;
+    let text = text.map_err(|e| format!("request metrics: {e}"))?;
+    let values = text.lines().filter_map(|line| {
+        let (series, value) = line.split_once(' ')?;
+        let is_match = series.split('{').next() == Some(name);
+        is_match.then(|| value.trim().parse().ok())?
     });
-    Ok(lines.collect())
+    Ok(values.collect())
 }
 
-/// Whether `/ready` says yes.
+/// Returns whether `/ready` responds with status 200.
 pub(crate) async fn is_ready(setup: &Setup) -> bool {
     let text = timeout(ANSWER_WITHIN, get(&setup.http(), "/ready")).await;
     text.is_ok_and(|text| text.is_ok_and(|text| text.starts_with("HTTP/1.1 200")))
 }
 
-async fn get(address: &str, path: &str) -> std::io::Result<String> {
+/// Sends a GET request, and returns the whole response, including its headers.
+async fn get/*>http_get*/(address: &str, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;

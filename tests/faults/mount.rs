@@ -1,4 +1,4 @@
-//! A small file system of its own, on a loop device.
+//! Small ext4 file systems on loop devices.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,29 +6,35 @@ use std::process::Command;
 use crate::host::succeed;
 use crate::remove;
 
-/// A mounted image. Dropped, it is unmounted.
-pub(crate) struct Mount {
+/// A file system image that is mounted through a loop device. Dropping it unmounts it.
+pub(crate) struct Mount/*>LoopMount*/ {
+    /// The mount point.
     pub(crate) dir: PathBuf,
-    /// Removed with it.
-    image: Option<PathBuf>,
+    /// The image file to delete after the unmount, if this mount has created it.
+    image/*>owned_image*/: Option<PathBuf>,
 }
 
-/// How many inodes it has.
+/// How many inodes a new file system has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Inodes {
+pub(crate) enum Inodes/*>InodeCount*/ {
+    /// The default of `mkfs.ext4`.
     Plenty,
+    /// Few enough that a test can use them up.
     Few,
 }
 
-const FEW: &str = "96";
+/// The value of `mkfs.ext4 -N` for [`Inodes::Few`].
+const FEW/*>FEW_INODES*/: &str = "96";
 
 impl Mount {
-    /// Makes an ext4 of `bytes` under `dir` and mounts it. Numbers are not used twice: one that is
-    /// still held by a process that has just been killed goes away later.
+    /// Creates an ext4 image of `bytes` under `dir`, and mounts it.
+    ///
+    /// `number` names the image and its mount point, and must not be reused: a process that has
+    /// just been killed may keep an earlier mount alive for a while.
     ///
     /// # Errors
-    /// In words why that is not possible here: no root, no loop devices, no mkfs.
-    pub(crate) fn make(
+    /// If this machine lacks root permissions, loop devices or `mkfs.ext4`.
+    pub(crate) fn make/*>create*/(
         dir: &Path,
         number: u64,
         bytes: u64,
@@ -41,14 +47,14 @@ impl Mount {
         Ok(mount)
     }
 
-    /// Mounts the file system in a file.
+    /// Mounts the file system in `file` at `dir`, which is emptied first.
     ///
     /// # Errors
-    /// In words why that is not possible here.
-    pub(crate) fn of(file: &Path, dir: &Path) -> Result<Self, String> {
+    /// The reason why this machine cannot mount it.
+    pub(crate) fn of/*>from_image*/(file: &Path, dir: &Path) -> Result<Self, String> {
         remove(dir)?;
-        let made = std::fs::create_dir_all(dir);
-        made.map_err(|e| format!("{}: {e}", dir.display()))?;
+        let created = std::fs::create_dir_all(dir);
+        created.map_err(|e| format!("{}: {e}", dir.display()))?;
         let mut command = Command::new("mount");
         succeed(command.args(["-o", "loop"]).arg(file).arg(dir))?;
         Ok(Self {
@@ -57,7 +63,7 @@ impl Mount {
         })
     }
 
-    /// Takes all free space, and gives the file to remove to give it back.
+    /// Fills all free space with one file, and returns its path. Removing it frees the space.
     ///
     /// # Errors
     /// If there is no `dd`.
@@ -67,19 +73,20 @@ impl Mount {
         command.args(["if=/dev/zero", "bs=64K", "status=none"]);
         command.args(["oflag=append", "conv=notrunc"]);
         command.arg(format!("of={}", filler.display()));
-        // It ends with an error: that is when the file system is full.
+        // Ignore the exit status: `dd` fails once the file system is full.
         command.output().map_err(|e| format!("dd: {e}"))?;
         Ok(filler)
     }
 
-    /// Takes all free inodes, and gives the folder to remove to give them back.
+    /// Uses up all free inodes with empty files, and returns their directory. Removing it frees the
+    /// inodes.
     ///
     /// # Errors
-    /// If not even the folder can be made.
+    /// If not even the directory can be created.
     pub(crate) fn fill_inodes(&self) -> Result<PathBuf, String> {
         let filler = self.dir.join("filler");
-        let made = std::fs::create_dir(&filler);
-        made.map_err(|e| format!("{}: {e}", filler.display()))?;
+        let created = std::fs::create_dir(&filler);
+        created.map_err(|e| format!("{}: {e}", filler.display()))?;
         let mut number = 0;
         while std::fs::File::create(filler.join(number.to_string())).is_ok() {
             number += 1;
@@ -90,19 +97,20 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        // A process that has just been killed may hold it for a moment more.
+        // A process that has just been killed may keep the mount busy, so fall back to a lazy
+        // unmount.
         let unmounted = Command::new("umount").arg(&self.dir).output();
         if !unmounted.is_ok_and(|output| output.status.success()) {
             let _ = Command::new("umount").arg("-l").arg(&self.dir).status();
         }
-        // The space is given back when the last one has closed it.
+        // The space is freed when the last user closes the file.
         if let Some(image) = &self.image {
             let _ = std::fs::remove_file(image);
         }
     }
 }
 
-/// Of the file system that has this folder; `u64::MAX` if `df` doesn't say.
+/// Returns the free space of the file system that contains `dir`, or `u64::MAX` if `df` fails.
 pub(crate) fn free_bytes(dir: &Path) -> u64 {
     let mut df = Command::new("df");
     let output = df.args(["-B1", "--output=avail"]).arg(dir).output();
@@ -112,12 +120,12 @@ pub(crate) fn free_bytes(dir: &Path) -> u64 {
     bytes.unwrap_or(u64::MAX)
 }
 
-/// Makes an ext4 of `bytes` in a file.
+/// Creates an ext4 file system of `bytes` in the file `image`.
 ///
 /// # Errors
 /// If there is no mkfs, or no space.
-pub(crate) fn make_image(image: &Path, bytes: u64, inodes: Inodes) -> Result<(), String> {
-    // What an earlier one had is gone.
+pub(crate) fn make_image/*>create_ext4_image*/(image: &Path, bytes: u64, inodes: Inodes) -> Result<(), String> {
+    // This truncates any earlier image at the same path.
     let file = std::fs::File::create(image).and_then(|file| file.set_len(bytes));
     file.map_err(|e| format!("{}: {e}", image.display()))?;
     let mut mkfs = Command::new("mkfs.ext4");
@@ -128,11 +136,11 @@ pub(crate) fn make_image(image: &Path, bytes: u64, inodes: Inodes) -> Result<(),
     succeed(mkfs.arg(image)).map(drop)
 }
 
-/// Whether the file system in an image needs no mending beyond its own journal.
+/// Checks that the file system in `image` needs no repair beyond the replay of its journal.
 ///
 /// # Errors
-/// What is wrong with it.
-pub(crate) fn check_unmended(image: &Path) -> Result<(), String> {
+/// If `e2fsck` finds a problem.
+pub(crate) fn check_unmended/*>check_file_system*/(image: &Path) -> Result<(), String> {
     let replayed = Command::new("e2fsck").args(["-p"]).arg(image).output();
     replayed.map_err(|e| format!("e2fsck: {e}"))?;
     let mut check = Command::new("e2fsck");

@@ -1,59 +1,61 @@
-//! A network for each node of a cluster, on one bridge, and cuts between them.
+//! Gives each node its own network namespace on one bridge, and drops packets between nodes.
 //!
-//! Everything lies in network namespaces that belong to this process, so no other program sees it,
-//! and it goes away with the last process in it. Clients are at the bridge and reach every node.
+//! All namespaces are private to this process, so no other program sees them. They disappear with
+//! their last process. Clients connect from the bridge, and always reach every node.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::host::succeed;
 
-/// Says to a process that its network and its mounts are its own.
-const ENTERED: &str = "FAULTS_NETWORK";
+/// The environment variable that is set once the process has private network and mount namespaces.
+const ENTERED/*>IN_NAMESPACE_VARIABLE*/: &str = "FAULTS_NETWORK";
 
-/// Starts this program anew, with the same arguments, where it may make networks. Returns if it is
-/// there already, or if that is not possible here.
-pub fn enter() {
-    let own = ["--net", "--mount"];
-    let probe = Command::new("unshare").args(own).arg("true").output();
+/// Re-executes this program with the same arguments in private network and mount namespaces.
+/// Returns if it already runs in them, or if this machine does not allow that.
+pub fn enter/*>enter_private_network*/() {
+    let namespaces = ["--net", "--mount"];
+    let probe = Command::new("unshare").args(namespaces).arg("true").output();
     if std::env::var_os(ENTERED).is_some() || !probe.is_ok_and(|p| p.status.success()) {
         return;
     }
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_default();
     let mut command = Command::new("unshare");
-    command.args(own).arg(program).args(arguments);
-    // It returns only if it fails, and then `Network::make` says that something is missing.
+    command.args(namespaces).arg(program).args(arguments);
+    // `exec` returns only if it fails. `Network::make` then reports what is missing.
     let _ = command.env(ENTERED, "1").exec();
 }
 
-/// Networks of nodes 1 and up.
-pub(crate) struct Network {
-    nodes: u8,
+/// The bridged network namespaces of a cluster's nodes, which are numbered from 1.
+pub(crate) struct Network/*>NodeNetwork*/ {
+    nodes/*>node_count*/: u8,
 }
 
-/// What one node sends to another one is dropped there.
+/// A one-way network partition: node `to` drops all packets from node `from`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Cut {
+pub(crate) struct Cut/*>LinkCut*/ {
     pub(crate) from: u8,
     pub(crate) to: u8,
 }
 
 impl Network {
+    /// Creates the bridge, and a namespace with a packet filter for each node.
+    ///
     /// # Errors
-    /// In words why that is not possible here: no root, no namespaces, no `ip` or `nft`.
-    pub(crate) fn make(nodes: u8) -> Result<Self, String> {
+    /// If this machine lacks root permissions, namespaces, `ip` or `nft`.
+    pub(crate) fn make/*>create*/(node_count: u8) -> Result<Self, String> {
         if std::env::var_os(ENTERED).is_none() {
-            return Err("it needs root, and a network of its own".to_owned());
+            return Err("the scenario needs root and a private network namespace".to_owned());
         }
         run("mkdir -p /run/netns")?;
-        // Names of namespaces are files, which others would see otherwise.
+        // Named namespaces are files in this directory. The tmpfs hides them from other programs.
         run("mount -t tmpfs none /run/netns")?;
         run("ip link set lo up")?;
         run("ip link add bridge type bridge")?;
         run("ip address add 10.77.0.254/24 dev bridge")?;
         run("ip link set bridge up")?;
-        for node in 1..=nodes {
+        for node in 1..=node_count {
             let name = Self::name(node);
             run(&format!("ip netns add {name}"))?;
             run(&format!(
@@ -74,18 +76,21 @@ impl Network {
                 "{nft} add rule ip cut input ip saddr @from counter drop"
             ))?;
         }
-        Ok(Self { nodes })
+        Ok(Self { nodes: node_count })
     }
 
-    /// Of a node's namespace.
-    pub(crate) fn name(node: u8) -> String {
+    /// Returns the name of a node's network namespace.
+    pub(crate) fn name/*>namespace*/(node: u8) -> String {
         format!("node-{node}")
     }
 
+    /// Returns the IP address of a node.
     pub(crate) fn host(node: u8) -> String {
         format!("10.77.0.{node}")
     }
 
+    /// Starts to drop the packets of these links, in addition to earlier cuts.
+    ///
     /// # Errors
     /// If `nft` refuses.
     pub(crate) fn cut(&self, cuts: &[Cut]) -> Result<(), String> {
@@ -99,22 +104,22 @@ impl Network {
         })
     }
 
-    /// How many packets the cuts have dropped.
+    /// Returns how many packets the cuts have dropped on all nodes.
     ///
     /// # Errors
     /// If `nft` refuses.
-    pub(crate) fn dropped(&self) -> Result<u64, String> {
-        (1..=self.nodes).try_fold(0, |all, node| {
+    pub(crate) fn dropped/*>dropped_packets*/(&self) -> Result<u64, String> {
+        (1..=self.nodes).try_fold(0, |total, node| {
             let name = Self::name(node);
-            let listed = run(&format!("ip netns exec {name} nft list chain ip cut input"))?;
-            let mut words = listed.split_whitespace();
+            let listing = run(&format!("ip netns exec {name} nft list chain ip cut input"))?;
+            let mut words = listing.split_whitespace();
             let count = words.by_ref().skip_while(|word| *word != "packets").nth(1);
             let count = count.and_then(|count| count.parse::<u64>().ok());
-            Ok(all + count.ok_or_else(|| format!("nft counts no packets: {listed}"))?)
+            Ok(total + count.ok_or_else(|| format!("nft lists no packet counter: {listing}"))?)
         })
     }
 
-    /// Everybody hears everybody again.
+    /// Removes all cuts.
     ///
     /// # Errors
     /// If `nft` refuses.
@@ -126,8 +131,8 @@ impl Network {
     }
 }
 
-/// Runs a command whose arguments have no spaces. Gives what it prints.
-fn run(line: &str) -> Result<String, String> {
+/// Runs a command whose arguments contain no spaces, and returns its standard output.
+fn run/*>run_command*/(line: &str) -> Result<String, String> {
     let mut words = line.split(' ');
     let mut command = Command::new(words.next().unwrap_or_default());
     let output = succeed(command.args(words))?;

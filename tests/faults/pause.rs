@@ -1,14 +1,14 @@
-//! Waiting on purpose.
+//! Deliberate pauses in tests.
 
 use std::time::Duration;
 
-/// Lets time pass: how long a load lasts before a fault, or a fault before it is healed. Nothing is
-/// ever taken to have happened because time has passed.
-pub async fn pause(time: Duration) {
-    tokio::time::sleep(time).await;
+/// Sleeps, for example to let a load run before a fault, or a fault last before it is healed. A
+/// test never assumes that something has happened only because time has passed.
+pub async fn pause(duration: Duration) {
+    tokio::time::sleep(duration).await;
 }
 
-/// Blocks between two looks at what a test waits for, so that the waiting leaves the CPU to the brokers.
+/// Blocks the thread between two polls of a condition, to leave the CPU to the brokers.
 pub fn poll_pause() {
     std::thread::sleep(Duration::from_millis(40));
 }

@@ -1,4 +1,4 @@
-//! How every test starts a broker.
+//! The builder with which every test starts a broker, and a guard for child processes.
 
 use std::ffi::OsStr;
 use std::io;
@@ -10,26 +10,31 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::host::{free_ports, is_started};
 use crate::secured::Secured;
 
-/// `corelog serve`, so that several run beside each other: on one core, at free ports of loopback, and without the native
-/// protocol. Its standard output is piped.
-pub struct Serve {
+/// Builds a `corelog serve` command. The defaults let several brokers run side by side: one core,
+/// free loopback ports, and no native listener. Standard output is piped.
+pub struct Serve/*>ServeCommand*/ {
     command: Command,
+    /// The value of `--listen-kafka`. `None` means a free port.
     kafka: Option<String>,
+    /// The value of `--listen-http`. `None` means a free port.
     http: Option<String>,
+    /// The value of `--listen-native`.
     native: String,
+    /// The value of `--cores`. `None` omits the flag.
     cores: Option<String>,
 }
 
-/// A broker's process, or a client's. Dropped, it is killed.
-pub struct Process(Child);
+/// The process of a broker or a client. Dropping the guard kills the process.
+pub struct Process/*>ChildGuard*/(Child);
 
 impl Serve {
     pub fn new(binary: impl AsRef<OsStr>) -> Self {
         Self::by(Command::new(binary))
     }
 
-    /// `command` ends with the binary. It may be a program that runs the binary, and may have an environment.
-    pub fn by(mut command: Command) -> Self {
+    /// Appends `serve` to a command whose last word is the binary. The command may be a wrapper
+    /// that runs the binary, and may set an environment.
+    pub fn by/*>from_command*/(mut command: Command) -> Self {
         command.arg("serve").stdout(Stdio::piped());
         Self {
             command,
@@ -40,48 +45,50 @@ impl Serve {
         }
     }
 
-    /// Kafka's protocol at this port, and HTTP at the next one.
-    pub fn at(mut self, host: &str, port: u16) -> Self {
+    /// Puts the Kafka listener at `port`, and the HTTP listener at the next port.
+    pub fn at/*>listen_at*/(mut self, host: &str, port: u16) -> Self {
         self.http = Some(format!("{host}:{}", port + 1));
         self.kafka(&format!("{host}:{port}"))
     }
 
-    /// The value of `--listen-kafka`.
+    /// Sets `--listen-kafka`.
     pub fn kafka(mut self, listen: &str) -> Self {
         self.kafka = Some(listen.to_owned());
         self
     }
 
-    /// The value of `--listen-http`.
+    /// Sets `--listen-http`.
     pub fn http(mut self, listen: &str) -> Self {
         self.http = Some(listen.to_owned());
         self
     }
 
-    /// The value of `--listen-native`.
+    /// Sets `--listen-native`.
     pub fn native(mut self, listen: &str) -> Self {
         listen.clone_into(&mut self.native);
         self
     }
 
+    /// Sets `--cores`.
     pub fn cores(mut self, cores: impl ToString) -> Self {
         self.cores = Some(cores.to_string());
         self
     }
 
-    /// Passes no `--cores`: other arguments or the broker's default decide.
+    /// Omits `--cores`, so that other arguments or the broker's default decide.
     pub fn any_cores(mut self) -> Self {
         self.cores = None;
         self
     }
 
+    /// Sets `--data`.
     pub fn data(self, dir: impl AsRef<Path>) -> Self {
         self.args([OsStr::new("--data"), dir.as_ref().as_os_str()])
     }
 
-    /// With TLS and logins, as the node of this index from 0: see [`Secured::setting`].
-    pub fn secured(self, secured: &Secured, index: usize) -> Self {
-        let (key, value) = secured.setting(index);
+    /// Enables TLS and SASL for the node at `node_index`, from 0. See [`Secured::setting`].
+    pub fn secured(self, secured: &Secured, node_index: usize) -> Self {
+        let (key, value) = secured.setting(node_index);
         self.args(["--set", &format!("{key}={value}")])
     }
 
@@ -89,40 +96,41 @@ impl Serve {
         self.with(|command| command.args(arguments))
     }
 
-    /// Changes anything else: the environment, the working directory, the outputs.
+    /// Changes the underlying command, such as its environment, working directory or outputs.
     pub fn with(mut self, change: impl FnOnce(&mut Command) -> &mut Command) -> Self {
         change(&mut self.command);
         self
     }
 
-    /// Starts the process and does not wait for it.
+    /// Starts the process without waiting until it is ready.
     ///
     /// # Errors
     /// If it cannot be started.
     pub fn spawn(mut self) -> io::Result<Process> {
-        let free = || format!("127.0.0.1:{}", free_ports());
+        let free_address = || format!("127.0.0.1:{}", free_ports());
         let command = &mut self.command;
-        command.args(["--listen-kafka", &self.kafka.unwrap_or_else(free)]);
-        command.args(["--listen-http", &self.http.unwrap_or_else(free)]);
+        command.args(["--listen-kafka", &self.kafka.unwrap_or_else(free_address)]);
+        command.args(["--listen-http", &self.http.unwrap_or_else(free_address)]);
         command.args(["--listen-native", &self.native]);
         command.args(self.cores.iter().flat_map(|cores| ["--cores", cores]));
         command.spawn().map(Process)
     }
 
-    /// Starts the process and waits until it serves.
+    /// Starts the process, and waits until it is ready.
     ///
     /// # Panics
-    /// If it ends before.
+    /// If the process exits first.
     #[track_caller]
     pub fn start(self) -> Process {
         let line = format!("{:?}", self.command);
-        let mut process = self.spawn().expect("the binary is there");
-        assert!(process.is_started(), "the broker starts: {line}");
+        let mut process = self.spawn().expect("the binary can be run");
+        assert!(process.is_started(), "the broker did not start: {line}");
         process
     }
 }
 
-/// A value of `--cores` for one core. `1` would pin the brokers of all tests to the same CPU.
+/// Returns a value of `--cores` that names one CPU, the next one in turn. The value `1` would pin
+/// the brokers of all tests to the same CPU.
 fn next_cpu() -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let allowed = core_affinity::get_core_ids().unwrap_or_default();
@@ -130,14 +138,14 @@ fn next_cpu() -> String {
         .fetch_add(1, Ordering::Relaxed)
         .checked_rem(allowed.len())
     {
-        Some(at) => format!("{0}-{0}", allowed[at].id),
+        Some(index) => format!("{0}-{0}", allowed[index].id),
         None => "1".to_owned(),
     }
 }
 
 impl Process {
-    /// Waits until it serves. False if it ends before.
-    pub fn is_started(&mut self) -> bool {
+    /// Blocks until the broker is ready. Returns false if it exits first.
+    pub fn is_started/*>wait_until_ready*/(&mut self) -> bool {
         is_started(&mut self.0)
     }
 
@@ -146,12 +154,12 @@ impl Process {
     /// # Panics
     /// If there is no such process.
     pub fn signal(&self, name: &str) {
-        let id = self.0.id().to_string();
-        let sent = Command::new("kill").args(["-s", name, &id]).status();
+        let pid = self.0.id().to_string();
+        let sent = Command::new("kill").args(["-s", name, &pid]).status();
         assert!(sent.is_ok_and(|s| s.success()), "send {name} to the broker");
     }
 
-    /// Sends SIGTERM, and waits for the end. True if the exit code is 0.
+    /// Sends SIGTERM, waits for the exit, and returns whether the exit code is 0.
     pub fn stop(&mut self) -> bool {
         self.signal("TERM");
         self.0.wait().is_ok_and(|status| status.success())
@@ -180,7 +188,7 @@ impl DerefMut for Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

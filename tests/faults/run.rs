@@ -8,60 +8,66 @@ use std::time::Duration;
 
 use corelog_base::Random;
 
-use crate::{Anomalies, Bench, Counts, History, Name, Setup, say_skipped};
+use crate::{Anomalies, Bench, Counts, History, AnomalyKind, Setup, say_skipped};
 
-/// What the command line says.
+/// The parameters of a run, as given on the command line.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct Plan/*>RunPlan*/ {
     pub binary: PathBuf,
-    /// An earlier version, for nodes of a mixed cluster.
-    pub older: PathBuf,
-    /// Everything of this run lies under it.
+    /// An earlier version of the broker, for the nodes of a mixed cluster.
+    pub older/*>older_binary*/: PathBuf,
+    /// The directory for all data, histories and logs of the run.
     pub dir: PathBuf,
-    /// This port and the nine after it are the run's.
+    /// The first of ten consecutive ports that the run may use.
     pub port: u16,
     pub rounds: u64,
-    /// Of the scenarios with a cluster: how many brokers.
-    pub nodes: u8,
+    /// The number of brokers, in scenarios with a cluster.
+    pub nodes/*>node_count*/: u8,
     pub seed: u64,
-    /// Print progress.
-    pub progress: bool,
-    /// Of every broker.
+    pub progress/*>prints_progress*/: bool,
+    /// Extra environment variables for every broker.
     pub environment: Vec<(String, String)>,
 }
 
-/// A run that goes on.
-pub struct Run {
+/// A scenario in progress: its plan, its seeded randomness, and its results so far.
+pub struct Run/*>ScenarioRun*/ {
     pub plan: Plan,
     pub random: Random,
     pub outcome: Outcome,
-    /// Nodes of a cluster each have a [`crate::network::Network`] of their own.
+    /// Whether each node runs in its own namespace of a [`crate::network::Network`].
     pub(crate) has_networks: bool,
-    histories: u32,
+    /// The number of histories so far, which numbers their topics and files.
+    histories/*>history_count*/: u32,
 }
 
-/// What a run found.
+/// The anomalies and statistics of a run.
 #[derive(Default, Debug)]
-pub struct Outcome {
+pub struct Outcome/*>RunOutcome*/ {
+    /// The name of the scenario.
     pub name: String,
+    /// The number of completed rounds.
     pub rounds: u64,
     pub seed: u64,
     pub counts: Counts,
     pub anomalies: Anomalies,
-    pub recoveries: Vec<Duration>,
-    /// Rounds whose fault came while large batches went around the journal.
+    /// How long each recovery from a fault took.
+    pub recoveries/*>recovery_times*/: Vec<Duration>,
+    /// The number of rounds whose fault came while bulk writes bypassed the journal.
     pub bulk_rounds: u64,
-    /// Figures of this scenario alone.
+    /// Named statistics that are specific to the scenario.
     pub notes: Vec<(&'static str, String)>,
-    pub binary: String,
-    /// Histories that contain anomalies, kept.
-    pub kept: Vec<PathBuf>,
+    /// The start of the tested binary's SHA-256 hash.
+    pub binary/*>binary_hash*/: String,
+    /// The history files that are kept for the investigation of anomalies.
+    pub kept/*>kept_histories*/: Vec<PathBuf>,
     is_skipped: bool,
 }
 
 impl Run {
+    /// Prepares a run of the scenario `name`, and creates its directory.
+    ///
     /// # Errors
-    /// If the directory cannot be made, or the binary cannot be read.
+    /// If the directory cannot be created, or the binary cannot be read.
     pub fn new(name: &str, plan: Plan) -> Result<Self, String> {
         let failed = |e: std::io::Error| format!("{}: {e}", plan.dir.display());
         fs::create_dir_all(&plan.dir).map_err(failed)?;
@@ -80,11 +86,11 @@ impl Run {
         })
     }
 
-    /// A fresh data directory.
+    /// Removes the run's data directory, and returns the setup of a single broker on it.
     ///
     /// # Errors
-    /// If what was there cannot be removed.
-    pub fn setup(&self) -> Result<Setup, String> {
+    /// If the old directory cannot be removed.
+    pub fn setup/*>fresh_setup*/(&self) -> Result<Setup, String> {
         let data = self.plan.dir.join("data");
         remove(&data)?;
         Ok(Setup {
@@ -101,19 +107,21 @@ impl Run {
         })
     }
 
-    /// A fresh history.
+    /// Returns a new topic name with an empty history, for a single broker. It does not create the
+    /// topic on the broker.
     ///
     /// # Errors
     /// If its file cannot be created.
-    pub fn bench(&mut self, setup: &Setup, partitions: i32) -> Result<Bench, String> {
+    pub fn bench/*>new_topic*/(&mut self, setup: &Setup, partitions: i32) -> Result<Bench, String> {
         self.bench_of(vec![setup.address()], partitions)
     }
 
-    /// The same for a topic with a copy on each of several brokers.
+    /// Returns a new topic name with an empty history, for a topic with a replica on each of the
+    /// brokers at `addresses`.
     ///
     /// # Errors
     /// If its file cannot be created.
-    pub(crate) fn bench_of(
+    pub(crate) fn bench_of/*>new_replicated_topic*/(
         &mut self,
         addresses: Vec<String>,
         partitions: i32,
@@ -128,68 +136,70 @@ impl Run {
         Ok(Bench::new(addresses, &topic, partitions, history))
     }
 
-    /// Adds what a history has found, and keeps its file if it found something.
-    pub fn close(&mut self, bench: &Bench) {
-        self.keep(bench);
-        let mut history = bench.history();
+    /// Adds the anomalies and counts of the topic's history to the outcome. Deletes the history
+    /// file unless it has anomalies.
+    pub fn close/*>close_history*/(&mut self, topic: &Bench) {
+        self.keep(topic);
+        let mut history = topic.history();
         if history.findings().0.is_empty() {
-            // It has said what it had to say.
             let _ = fs::remove_file(history.path());
             self.outcome.kept.pop();
         }
     }
 
-    /// Adds what a history has found, and keeps its file.
-    pub(crate) fn keep(&mut self, bench: &Bench) {
-        let mut history = bench.history();
+    /// Adds the anomalies and counts of the topic's history to the outcome, and keeps its file.
+    pub(crate) fn keep/*>keep_history*/(&mut self, topic: &Bench) {
+        let mut history = topic.history();
         let (anomalies, counts) = history.findings();
         self.outcome.anomalies.absorb(anomalies);
         self.outcome.counts.add(counts);
         self.outcome.kept.push(history.path().to_owned());
     }
 
-    pub fn fail(&mut self, what: String) {
-        self.outcome.anomalies.add(Name::Unavailable, || what);
+    /// Fails the run with an anomaly of the kind `unavailable`.
+    pub fn fail(&mut self, details: String) {
+        self.outcome.anomalies.add(AnomalyKind::Unavailable, || details);
     }
 
-    /// This machine lacks what the scenario needs.
-    pub(crate) fn skip(&mut self, why: &str) {
-        say_skipped(&self.outcome.name, why);
+    /// Marks the run as skipped, because this machine lacks something that the scenario needs.
+    pub(crate) fn skip(&mut self, reason: &str) {
+        say_skipped(&self.outcome.name, reason);
         self.outcome.is_skipped = true;
     }
 
+    /// Adds a named statistic to the run's summary line.
     pub fn note(&mut self, name: &'static str, value: impl fmt::Display) {
         self.outcome.notes.push((name, value.to_string()));
     }
 
-    /// Counts a round; prints now and then.
-    pub fn round(&mut self, what: impl FnOnce() -> String) {
+    /// Counts a completed round. Prints progress about 20 times per run, if the plan enables that.
+    pub fn round/*>finish_round*/(&mut self, describe: impl FnOnce() -> String) {
         self.outcome.rounds += 1;
         let done = self.outcome.rounds;
         let step = (self.plan.rounds / 20).max(1);
         if self.plan.progress && (done.is_multiple_of(step) || done == self.plan.rounds) {
-            println!("{done}/{} {}", self.plan.rounds, what());
+            println!("{done}/{} {}", self.plan.rounds, describe());
         }
     }
 
-    /// Any number below `bound`.
-    pub(crate) fn index(&mut self, bound: usize) -> usize {
+    /// Returns a random number below `bound`.
+    pub(crate) fn index/*>random_index*/(&mut self, bound: usize) -> usize {
         let bound = u64::try_from(bound).unwrap_or(u64::MAX);
         usize::try_from(self.random.below(bound)).unwrap_or(0)
     }
 
-    /// A time between two bounds.
-    pub fn between(&mut self, from: Duration, to: Duration) -> Duration {
+    /// Returns a random duration from `from` (inclusive) to `to` (exclusive).
+    pub fn between/*>random_duration*/(&mut self, from: Duration, to: Duration) -> Duration {
         let span = u64::try_from((to - from).as_micros()).unwrap_or(u64::MAX);
         from + Duration::from_micros(self.random.below(span.max(1)))
     }
 }
 
-/// Removes a folder, if it is there.
+/// Removes a directory with its contents. A missing directory is not an error.
 ///
 /// # Errors
 /// If it cannot be removed.
-pub fn remove(dir: &Path) -> Result<(), String> {
+pub fn remove/*>remove_dir_if_exists*/(dir: &Path) -> Result<(), String> {
     match fs::remove_dir_all(dir) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
             Err(format!("remove {}: {e}", dir.display()))
@@ -198,8 +208,8 @@ pub fn remove(dir: &Path) -> Result<(), String> {
     }
 }
 
-/// Names the binary in what is published.
-fn hash(binary: &Path) -> Result<String, String> {
+/// Returns the first 12 hex digits of the binary's SHA-256, to identify it in published results.
+fn hash/*>short_sha256*/(binary: &Path) -> Result<String, String> {
     let output = Command::new("sha256sum").arg(binary).output();
     let output = output.map_err(|e| format!("sha256sum: {e}"))?;
     if !output.status.success() {
@@ -210,21 +220,22 @@ fn hash(binary: &Path) -> Result<String, String> {
 }
 
 impl Outcome {
+    /// Returns whether the run has found no anomaly.
     pub fn is_clean(&self) -> bool {
         self.anomalies.is_empty()
     }
 
-    /// Whether nothing was tried.
+    /// Returns whether the scenario could not run on this machine.
     pub fn is_skipped(&self) -> bool {
         self.is_skipped
     }
 
-    /// Of the recoveries, in ms.
-    fn percentile(&self, per_cent: usize) -> u128 {
+    /// Returns a percentile of the recovery times, or 0 if there are none.
+    fn percentile/*>recovery_percentile_ms*/(&self, per_cent: usize) -> u128 {
         let mut sorted = self.recoveries.clone();
         sorted.sort_unstable();
-        let at = (sorted.len() * per_cent).div_ceil(100).saturating_sub(1);
-        sorted.get(at).map_or(0, Duration::as_millis)
+        let index = (sorted.len() * per_cent).div_ceil(100).saturating_sub(1);
+        sorted.get(index).map_or(0, Duration::as_millis)
     }
 }
 
@@ -237,8 +248,8 @@ impl fmt::Display for Outcome {
         for path in &self.kept {
             writeln!(f, "  history: {}", path.display())?;
         }
-        let lost = self.anomalies.count(Name::LostWrite) + self.anomalies.count(Name::Unseen);
-        let duplicated = self.anomalies.count(Name::Duplicate);
+        let lost = self.anomalies.count(AnomalyKind::LostWrite) + self.anomalies.count(AnomalyKind::Unseen);
+        let duplicated = self.anomalies.count(AnomalyKind::Duplicate);
         write!(
             f,
             "{}: rounds {} seed {}",

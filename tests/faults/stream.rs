@@ -1,4 +1,5 @@
-//! A producer of large batches, fast enough for brokers to write them around their journals.
+//! A producer of large batches, which brokers write in bulk: directly to segments, bypassing the
+//! journal.
 
 use std::time::{Duration, Instant};
 
@@ -6,46 +7,50 @@ use crate::metrics::figures;
 use crate::writer::Writer;
 use crate::{Bench, Load, Run, Setup, Style, pause};
 
-/// One of so many rounds has a stream. Each later round reads it again, which takes its time.
-const EVERY_ROUNDS: u64 = 5;
-/// Of 64 KiB each. The first ones show that a broker takes that way, and the others last about as long as a round's load.
-const FIRST_RECORDS: i32 = 64;
-const LATER_RECORDS: i32 = 128;
-const RECORD_EVERY: Duration = Duration::from_millis(3);
-/// Metrics are a second or two old. A broker of an earlier version may never take that way.
-const BULK_WITHIN: Duration = Duration::from_secs(5);
+/// One in this many rounds has a stream. Each later round reads the stream again, which is slow.
+const EVERY_ROUNDS/*>STREAM_INTERVAL_ROUNDS*/: u64 = 5;
+/// The number of 64 KiB records that are sent first, to see that a broker writes them in bulk.
+const FIRST_RECORDS/*>WARMUP_RECORDS*/: i32 = 64;
+/// The number of 64 KiB records that follow. They last about as long as a round's load.
+const LATER_RECORDS/*>LOAD_RECORDS*/: i32 = 128;
+const RECORD_EVERY/*>RECORD_INTERVAL*/: Duration = Duration::from_millis(3);
+/// How long to wait for bulk writes to appear in the metrics, which lag by a second or two. An
+/// earlier version of the broker may never write in bulk.
+const BULK_WITHIN/*>BULK_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// A setting with which also a broker on a slow machine takes the stream for one.
-pub(crate) fn any_rate() -> (&'static str, String) {
+/// Returns the setting that enables bulk writes at any throughput, for slow machines.
+pub(crate) fn any_rate/*>bulk_at_any_rate*/() -> (&'static str, String) {
     ("log.bulk_bytes_per_second", "0".to_owned())
 }
 
-/// Adds a stream to the load of some rounds, the second one first, once a broker writes it around its journal.
+/// Adds a stream of large records to the load of every fifth round, starting with the second.
+/// Returns once a broker writes the stream in bulk, or after [`BULK_WITHIN`].
 ///
 /// # Errors
 /// If a broker cannot be reached.
-pub(crate) async fn add_stream(
+pub(crate) async fn add_stream/*>add_bulk_stream*/(
     run: &mut Run,
-    (bench, load): (&Bench, &mut Load),
+    topic: &Bench,
+    load: &mut Load,
     brokers: &[&Setup],
 ) -> Result<(), String> {
     if run.outcome.rounds % EVERY_ROUNDS != 1 {
         return Ok(());
     }
-    let client = bench.client(Duration::from_secs(30)).await;
+    let client = topic.client(Duration::from_secs(30)).await;
     let client = client.map_err(|e| format!("start the stream: {e}"))?;
-    let mut writer = Writer::new(bench.clone(), &client, Style::Idempotent, 0);
-    let before = bulk_bytes(brokers).await;
-    let partitions = bench.partitions;
+    let mut writer = Writer::new(topic.clone(), &client, Style::Idempotent, 0);
+    let bulk_bytes_before = bulk_bytes(brokers).await;
+    let partitions = topic.partitions;
     for number in 0..FIRST_RECORDS {
         writer.send_streamed(number % partitions).await;
         if number % partitions == 0 {
             writer.wait_for_all().await;
         }
     }
-    let since = Instant::now();
-    while since.elapsed() < BULK_WITHIN {
-        if bulk_bytes(brokers).await > before {
+    let started = Instant::now();
+    while started.elapsed() < BULK_WITHIN {
+        if bulk_bytes(brokers).await > bulk_bytes_before {
             run.outcome.bulk_rounds += 1;
             break;
         }
@@ -62,12 +67,12 @@ pub(crate) async fn add_stream(
     Ok(())
 }
 
-/// Of the brokers that answer.
+/// Returns the total bytes written in bulk by the brokers that respond.
 async fn bulk_bytes(brokers: &[&Setup]) -> u64 {
     let mut bytes = 0;
     for setup in brokers {
-        let cores = figures(setup, "corelog_bulk_bytes_total").await;
-        bytes += cores.unwrap_or_default().iter().sum::<u64>();
+        let per_core = figures(setup, "corelog_bulk_bytes_total").await;
+        bytes += per_core.unwrap_or_default().iter().sum::<u64>();
     }
     bytes
 }

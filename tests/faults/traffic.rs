@@ -1,4 +1,4 @@
-//! A producer that sends one batch again and again. It costs little, and keeps no history.
+//! A cheap producer that sends the same batch repeatedly, and records no history.
 
 use std::time::Duration;
 
@@ -11,26 +11,27 @@ use tokio::task::JoinSet;
 
 use crate::pause;
 
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+const RETRY_AFTER/*>RETRY_BACKOFF*/: Duration = Duration::from_millis(200);
 
+/// The shape and pace of a load that sends the same batch repeatedly.
 #[derive(Clone, Copy)]
-pub(crate) struct Traffic {
-    pub(crate) client: &'static str,
+pub(crate) struct Traffic/*>RepeatedTraffic*/ {
+    pub(crate) client/*>client_id*/: &'static str,
     pub(crate) topic: &'static str,
     pub(crate) codec: Codec,
-    /// Of one batch.
-    pub(crate) records: usize,
+    pub(crate) records/*>records_per_batch*/: usize,
     pub(crate) value_bytes: usize,
-    /// Per partition. Each waits for `pause` after its answer.
-    pub(crate) in_flight: usize,
+    /// The number of concurrent produce requests per partition.
+    pub(crate) in_flight/*>in_flight_per_partition*/: usize,
+    /// The pause between a response and the next request of the same task.
     pub(crate) pause: Duration,
 }
 
 impl Traffic {
-    /// Writes to these partitions until `tasks` is dropped. Errors are passed over.
+    /// Spawns tasks that write to these partitions until `tasks` is dropped. They ignore errors.
     ///
     /// # Errors
-    /// If no broker answers.
+    /// If no broker responds.
     pub(crate) async fn start(
         self,
         brokers: &[String],
@@ -52,7 +53,8 @@ impl Traffic {
         Ok(())
     }
 
-    fn batch(self) -> Result<Bytes, String> {
+    /// Builds the batch that all requests send.
+    fn batch/*>build_batch*/(self) -> Result<Bytes, String> {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         let now = TimestampMs(i64::try_from(now.as_millis()).unwrap_or(0));
         let mut builder = BatchBuilder::new(self.codec);
@@ -64,10 +66,12 @@ impl Traffic {
         Ok(builder.finish().freeze())
     }
 
-    async fn write(self, client: Client, index: i32, batch: Bytes) {
+    /// Sends `batch` to the leader of partition `index` in a loop. Refreshes the metadata after a
+    /// request without a response.
+    async fn write/*>write_forever*/(self, client: Client, index: i32, batch: Bytes) {
         loop {
-            let known = client.known();
-            let topic = known.topics.get(self.topic);
+            let metadata = client.known();
+            let topic = metadata.topics.get(self.topic);
             let leader =
                 topic.and_then(|topic| topic.partitions.get(&PartitionIndex(index))?.leader);
             let partition = PartitionProduceData {
@@ -85,14 +89,14 @@ impl Traffic {
                 timeout_ms: 5_000,
                 topic_data: vec![topic].into(),
             };
-            let is_answered = match leader {
+            let has_response = match leader {
                 Some(node) => client
                     .call_node(node, 3..=12, &request, Duration::ZERO)
                     .await
                     .is_ok(),
                 None => false,
             };
-            if !is_answered {
+            if !has_response {
                 pause(RETRY_AFTER).await;
                 drop(client.metadata(TopicFilter::Named(&[self.topic])).await);
             } else if !self.pause.is_zero() {

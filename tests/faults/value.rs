@@ -1,35 +1,38 @@
-//! Values that say who they are: a record's bytes follow from its number, so that whoever reads it
-//! knows which one it is and whether a byte of it has changed.
+//! Self-verifying record values. A record's bytes are derived from its number, so a reader can
+//! identify the record and detect any changed byte.
 
 use bytes::Bytes;
 use corelog_base::Random;
 
+/// The length of the number at the start of each value.
+const NUMBER_BYTES: usize = size_of::<u64>();
+/// The bound for the random bytes that follow the number in an ordinary value.
 const FILLER_BYTES_MAX: u64 = 700;
-/// A value with this bit has [`LARGE_BYTES`].
-pub(crate) const LARGE: u64 = 1 << 62;
+/// The bit of a value's number that makes the value [`LARGE_BYTES`] long.
+pub(crate) const LARGE/*>LARGE_FLAG*/: u64 = 1 << 62;
 pub(crate) const LARGE_BYTES: u64 = 32 << 10;
-/// A value with this bit is large enough to go around the journal.
-pub(crate) const STREAMED: u64 = 1 << 61;
-const STREAMED_BYTES: u64 = 64 << 10;
+/// The bit of a value's number that makes the value large enough to bypass the journal.
+pub(crate) const STREAMED/*>BULK_FLAG*/: u64 = 1 << 61;
+const STREAMED_BYTES/*>BULK_VALUE_BYTES*/: u64 = 64 << 10;
 
-/// The bytes of a value.
-pub fn bytes_of(value: u64) -> Bytes {
+/// Returns a record's bytes: the number `value`, followed by random bytes seeded with it.
+pub fn bytes_of/*>encode_value*/(value: u64) -> Bytes {
     let mut random = Random::new(value);
-    let filler = match value & (LARGE | STREAMED) {
+    let filler_bytes = match value & (LARGE | STREAMED) {
         0 => random.below(FILLER_BYTES_MAX),
-        STREAMED => STREAMED_BYTES - 8,
-        _ => LARGE_BYTES - 8,
+        STREAMED => STREAMED_BYTES - NUMBER_BYTES as u64,
+        _ => LARGE_BYTES - NUMBER_BYTES as u64,
     };
-    let filler = usize::try_from(filler).unwrap_or(0);
-    let mut bytes = vec![0; 8 + filler];
-    let (number, filler) = bytes.split_at_mut(8);
+    let filler_bytes = usize::try_from(filler_bytes).unwrap_or(0);
+    let mut bytes = vec![0; NUMBER_BYTES + filler_bytes];
+    let (number, filler) = bytes.split_at_mut(NUMBER_BYTES);
     number.copy_from_slice(&value.to_le_bytes());
     random.fill(filler);
     bytes.into()
 }
 
-/// The value that has these bytes, if there is one.
-pub fn value_of(bytes: &[u8]) -> Option<u64> {
+/// Returns the number that these bytes encode, or `None` if they were altered.
+pub fn value_of/*>decode_value*/(bytes: &[u8]) -> Option<u64> {
     let value = u64::from_le_bytes(*bytes.first_chunk()?);
     (bytes_of(value) == bytes).then_some(value)
 }
@@ -38,10 +41,10 @@ pub fn value_of(bytes: &[u8]) -> Option<u64> {
 fn every_changed_byte_is_noticed() {
     let bytes = bytes_of((3 << 32) + 7);
     assert_eq!(value_of(&bytes), Some((3 << 32) + 7));
-    for at in 0..bytes.len() {
+    for position in 0..bytes.len() {
         let mut changed = bytes.to_vec();
-        changed[at] ^= 1;
-        assert_eq!(value_of(&changed), None, "byte {at}");
-        assert_eq!(value_of(&bytes[..at]), None, "{at} bytes");
+        changed[position] ^= 1;
+        assert_eq!(value_of(&changed), None, "byte {position}");
+        assert_eq!(value_of(&bytes[..position]), None, "{position} bytes");
     }
 }

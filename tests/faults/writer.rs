@@ -1,4 +1,4 @@
-//! A producer that writes down what it sends, and how that ends.
+//! A producer that records each send and its result in a history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,33 +11,35 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use crate::value::{LARGE, STREAMED, bytes_of};
 use crate::{Acks, Bench, Kind, Op, Place, Style, pause};
 
-/// Records that a producer has under way.
-const OUTSTANDING_MAX: u32 = 64;
-/// Large records take so many keys in turn.
-const KEYS: u64 = 16;
+const OUTSTANDING_MAX/*>IN_FLIGHT_RECORDS_MAX*/: u32 = 64;
+/// The number of keys that large records cycle through.
+const KEYS/*>KEY_COUNT*/: u64 = 16;
 
-/// One producer, with what it has under way.
-pub(crate) struct Writer {
-    bench: Bench,
+/// A producer of unique values that records each send and its result in the topic's history.
+pub(crate) struct Writer/*>RecordingProducer*/ {
+    bench/*>topic*/: Bench,
     producer: Producer,
-    style: Style,
+    style/*>mode*/: Style,
+    /// This producer's number in the history.
     process: u32,
-    next: u64,
+    next/*>sent_count*/: u64,
     random: Random,
-    room: Arc<Semaphore>,
-    /// To the task that writes the ends down, in the order of the sends: sends of one partition
-    /// end in their order.
-    sent: mpsc::UnboundedSender<(Place, Delivery, OwnedSemaphorePermit)>,
-    ends: tokio::task::JoinHandle<u32>,
+    /// Limits the number of records in flight.
+    room/*>in_flight_permits*/: Arc<Semaphore>,
+    /// The queue to the task that records results. That task waits for them in send order, which is
+    /// also the order in which the sends to one partition complete.
+    sent/*>deliveries*/: mpsc::UnboundedSender<(Place, Delivery, OwnedSemaphorePermit)>,
+    /// The task that records results. It returns the number of acknowledged records.
+    ends/*>results_task*/: tokio::task::JoinHandle<u32>,
 }
 
 impl Writer {
-    pub(crate) fn new(bench: Bench, client: &Client, style: Style, seed: u64) -> Self {
-        let acks = match style {
+    pub(crate) fn new(topic: Bench, client: &Client, mode: Style, seed: u64) -> Self {
+        let acks = match mode {
             Style::Idempotent | Style::Once(Acks::All) => corelog_client::Acks::All,
             Style::Once(Acks::Leader) => corelog_client::Acks::Leader,
         };
-        let idempotent = style == Style::Idempotent;
+        let idempotent = mode == Style::Idempotent;
         let options = ProducerOptions {
             acks,
             idempotent,
@@ -45,55 +47,59 @@ impl Writer {
             delivery_timeout: Duration::from_secs(if idempotent { 120 } else { 0 }),
             ..ProducerOptions::default()
         };
-        let producer = Producer::new(client, options).expect("the options agree");
-        let process = bench.process();
-        let (sent, ends) = mpsc::unbounded_channel();
-        let ends = tokio::spawn(write_ends(bench.clone(), process, style, ends));
+        let producer = Producer::new(client, options).expect("the options are consistent");
+        let process = topic.process();
+        let (deliveries, receiver) = mpsc::unbounded_channel();
+        let results_task = tokio::spawn(write_ends(topic.clone(), process, mode, receiver));
         Self {
-            bench,
+            bench: topic,
             producer,
-            style,
+            style: mode,
             process,
             next: 0,
             random: Random::new(seed),
             room: Arc::new(Semaphore::new(OUTSTANDING_MAX as usize)),
-            sent,
-            ends,
+            sent: deliveries,
+            ends: results_task,
         }
     }
 
-    /// Sends one record to any partition.
+    /// Sends one record to a random partition, without waiting for its result.
     pub(crate) async fn send(&mut self) {
         let partitions = self.bench.partitions.unsigned_abs();
         let partition = self.random.below(partitions.into());
-        let partition = i32::try_from(partition).expect("it is below an i32");
+        let partition = i32::try_from(partition).expect("the partition count fits an i32");
         self.send_to(partition).await;
     }
 
+    /// Sends one record to `partition`, without waiting for its result.
     pub(crate) async fn send_to(&mut self, partition: i32) {
         self.send_marked(partition, 0).await;
     }
 
-    /// Sends a large record with a key that comes again.
+    /// Sends a 32 KiB record with one of a few recurring keys.
     pub(crate) async fn send_large(&mut self, partition: i32) {
         self.send_marked(partition, LARGE).await;
     }
 
-    pub(crate) async fn send_streamed(&mut self, partition: i32) {
+    /// Sends a record that is large enough to bypass the journal.
+    pub(crate) async fn send_streamed/*>send_bulk*/(&mut self, partition: i32) {
         self.send_marked(partition, STREAMED).await;
     }
 
-    /// Waits until each send so far has ended.
+    /// Waits until every send so far has a result.
     pub(crate) async fn wait_for_all(&self) {
         drop(self.room.acquire_many(OUTSTANDING_MAX).await);
     }
 
-    async fn send_marked(&mut self, partition: i32, mark: u64) {
-        let room = Arc::clone(&self.room).acquire_owned().await;
-        let room = room.expect("it is never closed");
+    /// Waits for an in-flight permit, records the invocation, and sends the next value. `size_flag`
+    /// is 0, [`LARGE`] or [`STREAMED`].
+    async fn send_marked/*>send_sized*/(&mut self, partition: i32, size_flag: u64) {
+        let permit = Arc::clone(&self.room).acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
         self.next += 1;
-        let value = mark | u64::from(self.process) << 32 | self.next;
-        let place = Place {
+        let value = size_flag | u64::from(self.process) << 32 | self.next;
+        let sent_record = Place {
             partition,
             value,
             acks: match self.style {
@@ -104,73 +110,76 @@ impl Writer {
             transaction: None,
             error: None,
         };
-        let invoke = Op::Send(place.clone());
+        let invoke = Op::Send(sent_record.clone());
         self.bench.history().add(self.process, Kind::Invoke, invoke);
         let record = NewRecord {
             topic: self.bench.topic.clone(),
-            partition: Some(PartitionIndex(place.partition)),
-            key: (mark == LARGE).then(|| (self.next % KEYS).to_string().into()),
+            partition: Some(PartitionIndex(sent_record.partition)),
+            key: (size_flag == LARGE).then(|| (self.next % KEYS).to_string().into()),
             value: Some(bytes_of(value)),
             ..NewRecord::default()
         };
         match self.producer.send(record).await {
             Ok(delivery) => {
-                let _ = self.sent.send((place, delivery, room));
+                let _ = self.sent.send((sent_record, delivery, permit));
             }
-            // It was never handed over.
+            // The producer did not accept the record, so the send certainly has no effect.
             Err(error) => {
                 let error = Some(error.to_string());
-                let op = Op::Send(Place { error, ..place });
+                let op = Op::Send(Place { error, ..sent_record });
                 self.bench.history().add(self.process, Kind::Fail, op);
                 pause(Duration::from_millis(5)).await;
             }
         }
     }
 
-    /// Waits for all ends; gives how many are ok.
+    /// Waits for the results of all sends, and returns how many were acknowledged.
     pub(crate) async fn finish(self) -> u32 {
         drop(self.sent);
-        self.ends.await.expect("it does not panic")
+        self.ends.await.expect("the results task does not panic")
     }
 }
 
-async fn write_ends(
-    bench: Bench,
+/// Waits for each delivery in turn, and records its result in the history. Returns the number of
+/// acknowledged records once the queue is closed.
+async fn write_ends/*>record_results*/(
+    topic: Bench,
     process: u32,
-    style: Style,
-    mut sent: mpsc::UnboundedReceiver<(Place, Delivery, OwnedSemaphorePermit)>,
+    mode: Style,
+    mut deliveries: mpsc::UnboundedReceiver<(Place, Delivery, OwnedSemaphorePermit)>,
 ) -> u32 {
-    let mut delivered = 0;
-    while let Some((place, delivery, _room)) = sent.recv().await {
-        let (kind, place) = match delivery.await {
+    let mut acknowledged = 0;
+    while let Some((sent_record, delivery, _permit)) = deliveries.recv().await {
+        let (kind, sent_record) = match delivery.await {
             Ok(delivered) => {
                 let offset = delivered.offset.map(|offset| offset.0);
-                (Kind::Ok, Place { offset, ..place })
+                (Kind::Ok, Place { offset, ..sent_record })
             }
             Err(error) => {
-                bench.count_error(&error);
-                let kind = match style {
+                topic.count_error(&error);
+                let kind = match mode {
                     Style::Once(_) if has_no_effect(&error) => Kind::Fail,
-                    // An earlier try may have had its effect.
+                    // This attempt or an earlier one may have written the record.
                     _ => Kind::Info,
                 };
                 let error = Some(error.to_string());
-                (kind, Place { error, ..place })
+                (kind, Place { error, ..sent_record })
             }
         };
         let failed = kind != Kind::Ok;
-        delivered += u32::from(!failed);
-        bench.history().add(process, kind, Op::Send(place));
+        acknowledged += u32::from(!failed);
+        topic.history().add(process, kind, Op::Send(sent_record));
         if failed {
-            // A broker that is away refuses thousands of times a second.
+            // Back off: sends to a broker that is down would fail thousands of times per second.
             pause(Duration::from_millis(2)).await;
         }
     }
-    delivered
+    acknowledged
 }
 
-/// Whether a single try that ended like this has certainly written nothing. A storage error is not
-/// among them: a full disk answers it before it appends, a log that fails also after.
+/// Returns whether a single attempt with this error has certainly written nothing. That does not
+/// hold for a storage error: a full disk returns it before the append, but a failing log also
+/// returns it afterwards.
 fn has_no_effect(error: &Error) -> bool {
     const REFUSED: [ErrorCode; 4] = [
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,

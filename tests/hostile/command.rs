@@ -1,4 +1,4 @@
-//! `corelog-hostile NAME`: one scenario against the binary that `BINARY` names.
+//! `corelog-hostile NAME` runs one scenario against the binary at `BINARY`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,22 +7,25 @@ use clap::{Parser, ValueEnum};
 use corelog_faults::remove;
 use corelog_hostile::{Plan, Report, Size, scenarios};
 
-/// Attacks a broker while a healthy client works. Exit code 1: something did not hold.
+/// Starts a broker, and attacks it while a healthy client works. Exit code 1 means that a check
+/// failed.
 #[derive(Parser)]
 struct Arguments {
+    /// The scenario to run.
     name: Name,
+    /// The seed for the random choices of the run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// As in `just test-timed`: seconds instead of minutes.
+    /// Run for seconds instead of minutes, as `just test-timed` does.
     #[arg(long)]
     short: bool,
-    /// Run it within TLS.
+    /// Run the scenario over TLS.
     #[arg(long)]
     tls: bool,
     /// The broker to test.
     #[arg(long, env = "BINARY", default_value = "target/release/corelog")]
     binary: PathBuf,
-    /// Data and logs lie under it; on ext4 or XFS.
+    /// The directory for data and logs. It must be on ext4 or XFS.
     #[arg(long, default_value = "target/hostile")]
     dir: PathBuf,
     /// The first of three ports on 127.0.0.1.
@@ -30,17 +33,28 @@ struct Arguments {
     port: u16,
 }
 
+/// The scenarios, as the command line names them. `docs/internals/testing.md` describes them.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Name {
+enum Name/*>ScenarioName*/ {
+    /// More connections than the broker allows.
     Flood,
+    /// Requests that stall halfway.
     SlowLoris,
+    /// Invalid lengths and counts.
     Lengths,
+    /// Clients that tie up request memory.
     Hoarders,
+    /// Consumers that hardly read their responses.
     SlowReaders,
+    /// Batches that decompress to a huge size.
     Bombs,
+    /// Mutated requests.
     Fuzz,
+    /// Very many partitions.
     Partitions,
+    /// Low limits on memory and file descriptors.
     Limits,
+    /// Abandoned, mutated and stalled TLS handshakes.
     Handshakes,
 }
 
@@ -61,6 +75,7 @@ impl Name {
     }
 }
 
+/// Runs the chosen scenario, and removes its directory if all checks pass.
 async fn run(arguments: Arguments) -> Result<Report, String> {
     let value = arguments.name.to_possible_value();
     let name = value.map_or(String::new(), |value| value.get_name().to_owned());
@@ -86,15 +101,15 @@ async fn run(arguments: Arguments) -> Result<Report, String> {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // First, so that it is known however the run ends.
+    // Print the seed first, so that it is available however the run ends.
     eprintln!("corelog-hostile: --seed {}", arguments.seed);
     match run(arguments).await {
         Ok(report) => {
             println!("{report}");
             ExitCode::from(u8::from(!report.is_clean()))
         }
-        Err(what) => {
-            eprintln!("corelog-hostile: {what}");
+        Err(error) => {
+            eprintln!("corelog-hostile: {error}");
             ExitCode::from(2)
         }
     }

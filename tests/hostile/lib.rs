@@ -1,10 +1,12 @@
-//! Hostile clients against the real process: others are served meanwhile, and memory is bounded.
+//! Runs hostile clients against a real broker process. Other clients must still be served, and
+//! memory must stay bounded.
 //!
-//! A scenario starts the binary, lets a healthy client write and read all the time, attacks, and
-//! then asks three things: how long the healthy client waited, how much memory and how many
-//! descriptors the process took, and whether it still works and stops by itself. It owns its data
-//! directory, its ports and the processes that it started. It knows the broker by its sockets, its
-//! log and `/proc`, never by its code.
+//! A scenario starts the binary, and attacks it while a healthy client writes and reads. Then it
+//! checks three things: the healthy client's latency, the memory and file descriptors of the
+//! process, and whether the broker still works and shuts down cleanly.
+//!
+//! A scenario owns its data directory, its ports and the processes that it started. It observes the
+//! broker only through its sockets, its log and `/proc`.
 
 mod healthy;
 mod http;
@@ -14,7 +16,7 @@ mod report;
 mod request;
 pub mod scenarios;
 mod socket;
-mod stage;
+mod stage/*>testbed*/;
 mod tls;
 
 pub use healthy::{Healthy, Latency, Waits};

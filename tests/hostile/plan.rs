@@ -1,36 +1,37 @@
-//! What a scenario is told.
+//! The parameters of a scenario's run.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const TELL_EVERY/*>PROGRESS_INTERVAL*/: Duration = Duration::from_secs(5);
 
-/// How much of a scenario is run.
+/// Whether a scenario runs in its short or its full form.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Size {
+pub enum Size/*>RunLength*/ {
     /// A few seconds, in `just test-timed`.
     Short,
-    /// What is published: `just hostile NAME`.
+    /// The full run of `just hostile NAME`, whose results are published.
     Long,
 }
 
+/// The parameters of a run, as given on the command line.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct Plan/*>AttackPlan*/ {
     pub binary: PathBuf,
-    /// Data and logs; made empty, and removed if nothing was found.
+    /// The directory for data and logs. It is emptied first, and removed if all checks pass.
     pub dir: PathBuf,
-    /// Kafka's port; HTTP's is the next, and the native protocol's the one after it.
+    /// The Kafka port. The HTTP port is the next one, followed by the native port.
     pub port: u16,
     pub seed: u64,
-    pub size: Size,
-    /// All listeners have TLS, and the attack runs within it.
+    pub size/*>length*/: Size,
+    /// Whether all listeners use TLS, and the attack runs over it.
     pub tls: bool,
 }
 
 impl Plan {
-    /// Prints how far a long run is, every few seconds at most.
-    pub fn tell(&self, progress: impl std::fmt::Display) {
+    /// Prints the progress of a long run, at most once in five seconds.
+    pub fn tell/*>print_progress*/(&self, progress: impl std::fmt::Display) {
         static LAST: Mutex<Option<Instant>> = Mutex::new(None);
         let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = last.is_none_or(|last| last.elapsed() >= TELL_EVERY);
@@ -40,6 +41,7 @@ impl Plan {
         }
     }
 
+    /// Returns `short` in a short run, and `long` in a long one.
     pub fn pick<T>(&self, short: T, long: T) -> T {
         match self.size {
             Size::Short => short,

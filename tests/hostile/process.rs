@@ -1,20 +1,23 @@
-//! What the kernel says of the broker's process.
+//! Reads the resource usage of the broker's process from `/proc`.
 
 use std::fs;
 use std::time::Duration;
 
-/// In bytes.
+/// The current and the peak resident set size of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Memory {
-    pub resident: u64,
-    /// The most that was resident since the start, or since [`Process::forget_peak`].
-    pub peak: u64,
+pub struct Memory/*>MemoryUsage*/ {
+    pub resident/*>resident_bytes*/: u64,
+    /// The largest resident size since the start, or since [`Process::forget_peak`].
+    pub peak/*>peak_bytes*/: u64,
 }
 
+/// Reads the resource usage of the process with this id from `/proc`.
 #[derive(Clone, Copy, Debug)]
-pub struct Process(pub u32);
+pub struct Process/*>ProcessMonitor*/(pub u32);
 
 impl Process {
+    /// Returns the current and the peak resident set size.
+    ///
     /// # Errors
     /// If the process is gone.
     pub fn memory(self) -> Result<Memory, String> {
@@ -25,44 +28,45 @@ impl Process {
             let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
             Some(kib << 10)
         };
-        let both = field("VmRSS:").zip(field("VmHWM:"));
-        let (resident, peak) = both.ok_or_else(|| format!("{path} tells no memory"))?;
+        let sizes = field("VmRSS:").zip(field("VmHWM:"));
+        let (resident, peak) = sizes.ok_or_else(|| format!("{path} lacks VmRSS or VmHWM"))?;
         Ok(Memory { resident, peak })
     }
 
-    /// Lets the peak begin at what is resident now.
+    /// Resets the peak resident size to the current one.
     ///
     /// # Errors
-    /// If the process is gone, or is not ours.
-    pub fn forget_peak(self) -> Result<(), String> {
+    /// If the process is gone, or belongs to another user.
+    pub fn forget_peak/*>reset_peak*/(self) -> Result<(), String> {
         let path = format!("/proc/{}/clear_refs", self.0);
+        // The value 5 resets the peak; see proc(5).
         fs::write(&path, "5").map_err(|e| format!("{path}: {e}"))
     }
 
-    /// How long its threads have run, and how long they were ready to run while others had the CPUs.
+    /// Returns how long the threads have run in total, and how long they have waited for a CPU.
     ///
     /// # Errors
     /// If the process is gone.
-    pub(crate) fn turns(self) -> Result<(Duration, Duration), String> {
+    pub(crate) fn turns/*>scheduler_times*/(self) -> Result<(Duration, Duration), String> {
         let path = format!("/proc/{}/task", self.0);
         let threads = fs::read_dir(&path).map_err(|e| format!("{path}: {e}"))?;
-        let mut ran = 0;
-        let mut waited = 0;
+        let mut running_ns = 0;
+        let mut waiting_ns = 0;
         for thread in threads.flatten() {
             // A thread that ends meanwhile is left out.
             let line = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
             let mut times = line.split(' ').map_while(|time| time.parse::<u64>().ok());
-            ran += times.next().unwrap_or(0);
-            waited += times.next().unwrap_or(0);
+            running_ns += times.next().unwrap_or(0);
+            waiting_ns += times.next().unwrap_or(0);
         }
-        Ok((Duration::from_nanos(ran), Duration::from_nanos(waited)))
+        Ok((Duration::from_nanos(running_ns), Duration::from_nanos(waiting_ns)))
     }
 
-    /// Descriptors that are open.
+    /// Returns the number of open file descriptors.
     ///
     /// # Errors
     /// If the process is gone.
-    pub fn descriptors(self) -> Result<u64, String> {
+    pub fn descriptors/*>descriptor_count*/(self) -> Result<u64, String> {
         let path = format!("/proc/{}/fd", self.0);
         let entries = fs::read_dir(&path).map_err(|e| format!("{path}: {e}"))?;
         Ok(entries.count() as u64)
@@ -75,14 +79,14 @@ mod tests {
 
     #[test]
     fn this_process_has_memory_and_descriptors() {
-        let own = Process(std::process::id());
-        let memory = own.memory().unwrap();
+        let process = Process(std::process::id());
+        let memory = process.memory().unwrap();
         assert!(memory.resident > 0 && memory.peak >= memory.resident);
-        let before = own.descriptors().unwrap();
+        let before = process.descriptors().unwrap();
         let file = fs::File::open("/proc/self/status").unwrap();
-        assert!(own.descriptors().unwrap() >= before);
+        assert!(process.descriptors().unwrap() >= before);
         drop(file);
-        assert!(own.turns().unwrap().0 > Duration::ZERO);
+        assert!(process.turns().unwrap().0 > Duration::ZERO);
         assert!(Process(u32::MAX).memory().is_err());
         assert!(Process(u32::MAX).turns().is_err());
     }

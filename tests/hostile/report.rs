@@ -1,11 +1,13 @@
-//! What a scenario saw: figures, and what should not have been.
+//! The result of a scenario: its measurements and its failed checks.
 
 use std::fmt;
 
+/// The measurements and the failed checks of one scenario.
 #[derive(Clone, Default, Debug)]
-pub struct Report {
+pub struct Report/*>AttackReport*/ {
     name: String,
-    figures: Vec<(String, String)>,
+    /// The name and the formatted value of each measurement.
+    figures/*>stats*/: Vec<(String, String)>,
     failures: Vec<String>,
 }
 
@@ -17,28 +19,30 @@ impl Report {
         }
     }
 
-    pub fn figure(&mut self, name: impl Into<String>, value: impl fmt::Display) {
+    /// Adds a named measurement to the summary line.
+    pub fn figure/*>add_stat*/(&mut self, name: impl Into<String>, value: impl fmt::Display) {
         self.figures.push((name.into(), value.to_string()));
     }
 
-    /// Bytes, shown in MiB.
-    pub fn bytes(&mut self, name: impl Into<String>, bytes: u64) {
+    /// Adds a measurement in bytes, which is shown in MiB.
+    pub fn bytes/*>add_size*/(&mut self, name: impl Into<String>, bytes: u64) {
         self.figure(name, format_args!("{} MiB", bytes >> 20));
     }
 
-    /// What must hold; `what` is said if it does not.
-    pub fn require(&mut self, holds: bool, what: impl fmt::Display) {
-        if !holds {
-            self.failures.push(what.to_string());
+    /// Records `message` as a failure unless `condition` holds.
+    pub fn require(&mut self, condition: bool, message: impl fmt::Display) {
+        if !condition {
+            self.failures.push(message.to_string());
         }
     }
 
-    /// What another report has seen belongs to this one.
-    pub fn absorb(&mut self, other: &Report) {
+    /// Adds the measurements and failures of `other`.
+    pub fn absorb/*>merge*/(&mut self, other: &Report) {
         self.figures.extend(other.figures.iter().cloned());
         self.failures.extend(other.failures.iter().cloned());
     }
 
+    /// Returns whether all checks have passed.
     pub fn is_clean(&self) -> bool {
         self.failures.is_empty()
     }

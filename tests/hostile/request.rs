@@ -1,4 +1,4 @@
-//! Requests that are sent often.
+//! Builds the Kafka requests that many scenarios send.
 
 use bytes::Bytes;
 use corelog_base::{TimestampMs, TopicId};
@@ -8,13 +8,12 @@ use corelog_wire::kafka::{
     FetchTopic, PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 
-/// The versions that are used here.
-pub(crate) const PRODUCE: i16 = 9;
-pub(crate) const FETCH: i16 = 11;
-pub(crate) const CREATE: i16 = 7;
+pub(crate) const PRODUCE/*>PRODUCE_VERSION*/: i16 = 9;
+pub(crate) const FETCH/*>FETCH_VERSION*/: i16 = 11;
+pub(crate) const CREATE/*>CREATE_TOPICS_VERSION*/: i16 = 7;
 
-/// One batch to one partition, acks all.
-pub(crate) fn produce(topic: &str, partition: i32, batch: Bytes) -> ProduceRequest<'_> {
+/// Builds a request that writes one batch to one partition, with `acks=all`.
+pub(crate) fn produce/*>produce_request*/(topic: &str, partition: i32, batch: Bytes) -> ProduceRequest<'_> {
     let data = PartitionProduceData {
         index: partition,
         records: batch.into(),
@@ -32,8 +31,8 @@ pub(crate) fn produce(topic: &str, partition: i32, batch: Bytes) -> ProduceReque
     }
 }
 
-/// From one partition, without waiting.
-pub(crate) fn fetch(topic: &str, partition: i32, offset: i64, bytes_max: i32) -> FetchRequest<'_> {
+/// Builds a request that reads from one partition without waiting for records.
+pub(crate) fn fetch/*>fetch_request*/(topic: &str, partition: i32, offset: i64, bytes_max: i32) -> FetchRequest<'_> {
     let partition = FetchPartition {
         partition,
         fetch_offset: offset,
@@ -52,7 +51,8 @@ pub(crate) fn fetch(topic: &str, partition: i32, offset: i64, bytes_max: i32) ->
     }
 }
 
-pub(crate) fn create<'a>(
+/// Builds a request that creates one topic with a single replica.
+pub(crate) fn create/*>create_topic_request*/<'a>(
     topic: &'a str,
     partitions: i32,
     configs: &[(&'a str, &'a str)],
@@ -75,8 +75,8 @@ pub(crate) fn create<'a>(
     }
 }
 
-/// A batch of one record with a key.
-pub(crate) fn batch(codec: Codec, value: &[u8]) -> Bytes {
+/// Builds a batch of one record with a fixed key.
+pub(crate) fn batch/*>single_record_batch*/(codec: Codec, value: &[u8]) -> Bytes {
     let mut builder = BatchBuilder::new(codec);
     let pushed = builder.push(now(), Some(b"key"), Some(value), &[]);
     pushed.expect("one record is not too large");
@@ -84,6 +84,6 @@ pub(crate) fn batch(codec: Codec, value: &[u8]) -> Bytes {
 }
 
 pub(crate) fn now() -> TimestampMs {
-    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    TimestampMs(i64::try_from(since.as_millis()).unwrap_or(0))
+    let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(0))
 }

@@ -1,4 +1,4 @@
-//! A client that may do anything: it writes and reads bytes.
+//! A raw connection to the local broker, over which a test can send any bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,38 +13,44 @@ use tokio_rustls::TlsConnector;
 
 use crate::tls;
 
-/// Larger answers are none of the broker's.
+/// The largest response frame that is accepted. The broker never sends a larger one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+/// A TCP stream, with or without TLS.
+trait Io/*>ByteStream*/: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
 
-/// With TLS if its port has that.
-pub struct Socket {
+/// A connection to a loopback port, for arbitrary bytes or Kafka requests. It uses TLS if the
+/// port's listener does.
+pub struct Socket/*>RawConnection*/ {
     stream: Box<dyn Io>,
-    correlation: i32,
+    /// The correlation id of the last request.
+    correlation/*>correlation_id*/: i32,
 }
 
-fn address(port: u16) -> SocketAddr {
+fn address/*>loopback_address*/(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
 impl Socket {
+    /// Connects to a loopback port, with TLS if its listener uses TLS.
+    ///
     /// # Errors
-    /// What connecting says.
+    /// If the connection or the handshake fails.
     pub async fn connect(port: u16) -> io::Result<Self> {
         let stream = TcpStream::connect(address(port)).await?;
         stream.set_nodelay(true)?;
         Self::secured(stream, port).await
     }
 
-    /// Without TLS, whatever the port has.
-    pub(crate) async fn bare(port: u16) -> io::Result<Self> {
+    /// Connects without TLS, even if the listener uses TLS.
+    pub(crate) async fn bare/*>connect_plaintext*/(port: u16) -> io::Result<Self> {
         TcpStream::connect(address(port)).await.map(Self::over)
     }
 
-    async fn secured(stream: TcpStream, port: u16) -> io::Result<Self> {
+    /// Wraps a connected stream, after a TLS handshake if the listener at `port` uses TLS.
+    async fn secured/*>handshake_if_tls*/(stream: TcpStream, port: u16) -> io::Result<Self> {
         let Some(connector) = tls::connector(port) else {
             return Ok(Self::over(stream));
         };
@@ -53,50 +59,55 @@ impl Socket {
         connector.connect(name, stream).await.map(Self::over)
     }
 
-    fn over(stream: impl Io + 'static) -> Self {
+    fn over/*>from_stream*/(stream: impl Io + 'static) -> Self {
         Self {
             stream: Box::new(stream),
             correlation: 0,
         }
     }
 
-    /// With a receive buffer as small as the kernel allows, so that what is not read stays with
-    /// the broker.
+    /// Connects with the smallest receive buffer that the kernel allows, so that unread responses
+    /// stay in the broker.
     ///
     /// # Errors
-    /// What connecting says.
-    pub async fn narrow(port: u16) -> io::Result<Self> {
+    /// If the connection or the handshake fails.
+    pub async fn narrow/*>connect_with_tiny_buffer*/(port: u16) -> io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
         socket.set_recv_buffer_size(2048)?;
         Self::secured(socket.connect(address(port)).await?, port).await
     }
 
+    /// Writes and flushes all bytes.
+    ///
     /// # Errors
-    /// What the socket says.
+    /// If the socket fails.
     pub async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await
     }
 
-    /// Reads at most so many bytes; 0 if the broker has closed.
+    /// Reads into `buffer`, and returns the number of bytes. Returns 0 if the broker has closed the
+    /// connection.
     ///
     /// # Errors
-    /// What the socket says.
+    /// If the socket fails.
     pub async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.stream.read(buffer).await
     }
 
+    /// Reads text until the broker closes the connection.
     pub(crate) async fn read_text(&mut self) -> io::Result<String> {
         let mut text = String::new();
         self.stream.read_to_string(&mut text).await?;
         Ok(text)
     }
 
-    /// The next frame without its length; None if the broker has closed.
+    /// Reads the next frame, without its length prefix. Returns `None` if the broker has closed the
+    /// connection.
     ///
     /// # Errors
-    /// What the socket says, and a length that no answer has.
-    pub async fn frame(&mut self) -> io::Result<Option<Bytes>> {
+    /// If the socket fails, or the length is negative or too large.
+    pub async fn frame/*>read_frame*/(&mut self) -> io::Result<Option<Bytes>> {
         let mut prefix = [0; 4];
         if let Err(error) = self.stream.read_exact(&mut prefix).await {
             return match error.kind() {
@@ -106,25 +117,26 @@ impl Socket {
         }
         let length = usize::try_from(i32::from_be_bytes(prefix)).unwrap_or(usize::MAX);
         if length > FRAME_BYTES_MAX {
-            return Err(io::Error::other(format!("an answer of {length} bytes")));
+            return Err(io::Error::other(format!("a response of {length} bytes is too large")));
         }
         let mut frame = vec![0; length];
         self.stream.read_exact(&mut frame).await?;
         Ok(Some(frame.into()))
     }
 
-    /// Whether the broker closes within `wait`, whatever it answers before.
+    /// Returns whether the broker closes the connection within `wait`. Discards all that it sends.
     pub async fn is_closed_within(&mut self, wait: Duration) -> bool {
         let mut buffer = [0; 4096];
         let drain = async { while !matches!(self.read(&mut buffer).await, Ok(0) | Err(_)) {} };
         timeout(wait, drain).await.is_ok()
     }
 
-    /// The body of the answer to a request.
+    /// Sends a Kafka request, and returns the body of its response.
     ///
     /// # Errors
-    /// What the socket says; `UnexpectedEof` if the broker closes; an answer to something else.
-    pub async fn ask<'m, M: Message<'m>>(
+    /// If the socket fails, or the response has another correlation id. `UnexpectedEof` if the
+    /// broker closes the connection.
+    pub async fn ask/*>request*/<'m, M: Message<'m>>(
         &mut self,
         version: i16,
         message: &M,
@@ -135,22 +147,23 @@ impl Socket {
         self.answer(M::API, version).await
     }
 
-    async fn answer(&mut self, api: ApiKey, version: i16) -> io::Result<Bytes> {
+    /// Reads the response to the last request, and returns its body.
+    async fn answer/*>read_response*/(&mut self, api: ApiKey, version: i16) -> io::Result<Bytes> {
         let frame = self.frame().await?;
         let frame = frame.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
         let decoded = ResponseHeader::decode(api, version, &frame).map_err(io::Error::other)?;
         let (header, body) = decoded;
         if header.correlation_id != self.correlation {
-            return Err(io::Error::other("an answer to another request"));
+            return Err(io::Error::other("the response has the wrong correlation id"));
         }
         Ok(frame.slice(frame.len() - body.len()..))
     }
 }
 
-/// A request with its length.
-pub(crate) fn frame<'m, M: Message<'m>>(version: i16, correlation: i32, message: &M) -> Vec<u8> {
-    let mut encoder = Encoder::request(M::API, version, correlation, Some("hostile"));
+/// Encodes a request with its header and its length prefix.
+pub(crate) fn frame/*>encode_request*/<'m, M: Message<'m>>(version: i16, correlation_id: i32, message: &M) -> Vec<u8> {
+    let mut encoder = Encoder::request(M::API, version, correlation_id, Some("hostile"));
     message.encode(version, &mut encoder);
-    let parts = encoder.finish().expect("a request of ours is short");
+    let parts = encoder.finish().expect("the request fits into a frame");
     parts.concat()
 }

@@ -1,4 +1,4 @@
-//! A broker under attack, with what is watched meanwhile.
+//! The broker under attack, with the healthy client and the checks that all scenarios share.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,32 +12,35 @@ use crate::request::{CREATE, FETCH, create, fetch};
 use crate::{Healthy, Latency, Plan, Process, Report, Socket, get};
 
 /// How long the healthy client is measured before the attack.
-const CALM: Duration = Duration::from_millis(500);
-/// What HTTP may take, whatever happens at the Kafka door.
-const HTTP_WAIT: Duration = Duration::from_secs(5);
+const CALM/*>BASELINE_DURATION*/: Duration = Duration::from_millis(500);
+/// How long an HTTP request may take, regardless of the load on the Kafka listener.
+const HTTP_WAIT/*>HTTP_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// Settings of a broker.
-pub(crate) type Settings = Vec<(&'static str, String)>;
+/// The keys and values that a broker gets with `--set`.
+pub(crate) type Settings/*>BrokerSettings*/ = Vec<(&'static str, String)>;
 
-pub struct Stage {
+/// A running broker with its healthy client, and the report of the attack on it.
+pub struct Stage/*>Testbed*/ {
     pub report: Report,
     pub setup: Setup,
     pub(crate) broker: Broker,
     healthy: Healthy,
-    calm: Latency,
+    /// The healthy client's latencies before the attack.
+    calm/*>baseline*/: Latency,
 }
 
-/// How the broker is started: one core, so that whoever is served shares it with the attack.
-pub(crate) fn setup(plan: &Plan, settings: Settings) -> Result<Setup, String> {
+/// Empties the plan's directory, and returns the setup of a broker in it. The broker has one core,
+/// which the healthy client must share with the attack.
+pub(crate) fn setup/*>prepare_broker*/(plan: &Plan, settings: Settings) -> Result<Setup, String> {
     remove(&plan.dir)?;
-    fs::create_dir_all(&plan.dir).map_err(|e| format!("make {}: {e}", plan.dir.display()))?;
-    let mut all: Settings = vec![
+    fs::create_dir_all(&plan.dir).map_err(|e| format!("create {}: {e}", plan.dir.display()))?;
+    let mut all_settings: Settings = vec![
         ("log.journal_file_bytes", "16MiB".into()),
         ("log.disk_reserve_bytes", "64MiB".into()),
         ("native.listen", format!("127.0.0.1:{}", plan.port + 2)),
     ];
-    all.extend(crate::tls::prepare(plan)?);
-    all.extend(settings);
+    all_settings.extend(crate::tls::prepare(plan)?);
+    all_settings.extend(settings);
     Ok(Setup {
         binary: plan.binary.clone(),
         data: plan.dir.join("data"),
@@ -46,12 +49,13 @@ pub(crate) fn setup(plan: &Plan, settings: Settings) -> Result<Setup, String> {
         join: None,
         namespace: None,
         cores: 1,
-        settings: all,
+        settings: all_settings,
         environment: Vec::new(),
         log: plan.dir.join("log"),
     })
 }
 
+/// Creates a topic with a single replica on the local broker at `port`.
 pub(crate) async fn create_topic(
     port: u16,
     name: &str,
@@ -75,31 +79,32 @@ impl Stage {
     ///
     /// # Errors
     /// If the broker does not start or does not work before it is attacked.
-    pub(crate) async fn open(plan: &Plan, name: &str, settings: Settings) -> Result<Self, String> {
+    pub(crate) async fn open/*>start*/(plan: &Plan, name: &str, settings: Settings) -> Result<Self, String> {
         Self::open_with(setup(plan, settings)?, name).await
     }
 
-    pub(crate) async fn open_with(setup: Setup, name: &str) -> Result<Self, String> {
+    /// Starts a broker from `setup` and the healthy client, and measures the baseline latency.
+    pub(crate) async fn open_with/*>start_with*/(setup: Setup, name: &str) -> Result<Self, String> {
         let (broker, _) = setup.serve().await?;
         create_topic(setup.port, TOPIC, 1, &[]).await?;
         let healthy = Healthy::start(setup.port);
         pause(CALM).await;
-        let calm = healthy.take();
-        if let Some(error) = &calm.error {
+        let baseline = healthy.take();
+        if let Some(error) = &baseline.error {
             return Err(format!("before the attack: {error}"));
         }
-        let stage = Self {
+        let testbed = Self {
             report: Report::new(name),
             setup,
             broker,
             healthy,
-            calm,
+            calm: baseline,
         };
-        stage.process().forget_peak()?;
-        Ok(stage)
+        testbed.process().forget_peak()?;
+        Ok(testbed)
     }
 
-    pub fn port(&self) -> u16 {
+    pub fn port/*>kafka_port*/(&self) -> u16 {
         self.setup.port
     }
 
@@ -111,45 +116,47 @@ impl Stage {
         self.setup.port + 2
     }
 
+    /// Returns a monitor for the resource usage of the broker's process.
     pub fn process(&self) -> Process {
         Process(self.broker.id())
     }
 
-    /// Asks /live, /ready and /metrics; the metrics, and how long the slowest took.
+    /// Requests `/live`, `/ready` and `/metrics`. Returns the metrics, and the longest latency.
     ///
     /// # Errors
-    /// If one of them does not answer in time, or not with 200.
-    pub async fn ask_http(&self) -> Result<(String, Duration), String> {
+    /// If a response is late, or its status is not 200.
+    pub async fn ask_http/*>probe_http*/(&self) -> Result<(String, Duration), String> {
         let mut slowest = Duration::ZERO;
         let mut text = String::new();
         for path in ["/live", "/ready", "/metrics"] {
-            let began = Instant::now();
+            let started = Instant::now();
             let (status, body) = get(self.http_port(), path, HTTP_WAIT).await?;
             if status != 200 {
-                return Err(format!("HTTP {path} says {status}: {body}"));
+                return Err(format!("HTTP {path} returned {status}: {body}"));
             }
-            slowest = slowest.max(began.elapsed());
+            slowest = slowest.max(started.elapsed());
             text = body;
         }
         Ok((text, slowest))
     }
 
-    /// A figure of the metrics, added over the cores.
+    /// Returns the sum of the metric `corelog_{name}` over all cores.
     ///
     /// # Errors
-    /// If HTTP does not answer.
+    /// If the HTTP listener does not respond.
     pub async fn metric(&self, name: &str) -> Result<u64, String> {
         let (text, _) = self.ask_http().await?;
-        let start = format!("corelog_{name}{{");
-        let lines = text.lines().filter(|line| line.starts_with(&start));
+        let prefix = format!("corelog_{name}{{");
+        let lines = text.lines().filter(|line| line.starts_with(&prefix));
         let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok());
         Ok(values.sum())
     }
 
-    /// Waits until a metric reaches a value; the boards are refreshed each second.
+    /// Polls a metric until `is_reached` accepts it, and returns its value. The broker refreshes
+    /// its metrics once per second.
     ///
     /// # Errors
-    /// If it does not within `wait`.
+    /// If that does not happen within `wait`.
     pub(crate) async fn until_metric(
         &self,
         name: &str,
@@ -169,64 +176,66 @@ impl Stage {
         }
     }
 
-    /// What the healthy client saw since the last time, held against bounds. If programs that have no part in
-    /// this take most of the CPUs, everything may last longer by as much.
-    pub(crate) fn judge(&mut self, wait_max: Duration) -> Latency {
+    /// Checks that no request of the healthy client since the last call has failed or exceeded
+    /// `latency_max`, and returns the measurements. If other programs take most of the CPU time,
+    /// the limit grows in proportion.
+    pub(crate) fn judge/*>check_latency*/(&mut self, latency_max: Duration) -> Latency {
         let (ran, waited) = self.process().turns().unwrap_or_default();
-        let wait_max = if waited > ran {
-            wait_max.mul_f64(1.0 + waited.as_secs_f64() / ran.as_secs_f64().max(0.001))
+        let latency_max = if waited > ran {
+            latency_max.mul_f64(1.0 + waited.as_secs_f64() / ran.as_secs_f64().max(0.001))
         } else {
-            wait_max
+            latency_max
         };
-        let seen = self.healthy.take();
+        let stats = self.healthy.take();
         let report = &mut self.report;
-        let calm = self.calm.produce.per_mille(990);
-        report.figure("produce p99 before", format_args!("{calm:.1?}"));
+        let baseline = self.calm.produce.per_mille(990);
+        report.figure("produce p99 before", format_args!("{baseline:.1?}"));
         let kinds = [
-            ("produce", &seen.produce),
-            ("fetch", &seen.fetch),
-            ("metadata", &seen.metadata),
+            ("produce", &stats.produce),
+            ("fetch", &stats.fetch),
+            ("metadata", &stats.metadata),
         ];
-        for (name, waits) in kinds {
-            let p99 = waits.per_mille(990);
-            let max = waits.per_mille(1000);
-            let figure = format!("p99 {p99:.1?} max {max:.1?} of {}", waits.count());
-            report.figure(name, figure);
-            report.require(max <= wait_max, format_args!("{name} took {max:?}"));
-            // A short attack may end before metadata was asked for.
-            let is_seen = waits.count() > 0 || name == "metadata";
-            report.require(is_seen, format_args!("no {name} at all"));
+        for (name, samples) in kinds {
+            let p99 = samples.per_mille(990);
+            let max = samples.per_mille(1000);
+            let summary = format!("p99 {p99:.1?} max {max:.1?} of {}", samples.count());
+            report.figure(name, summary);
+            report.require(max <= latency_max, format_args!("{name} took {max:?}"));
+            // A short attack may end before the first metadata request.
+            let has_samples = samples.count() > 0 || name == "metadata";
+            report.require(has_samples, format_args!("no {name} request completed"));
         }
-        let failed = seen.failed;
-        let error = seen.error.clone().unwrap_or_default();
+        let failed = stats.failed;
+        let error = stats.error.clone().unwrap_or_default();
         report.require(
             failed == 0,
             format_args!("{failed} requests failed: {error}"),
         );
-        seen
+        stats
     }
 
-    /// The peak of memory since the last call, held against a bound above what the process had.
+    /// Checks that the broker's peak resident size since the last reset is at most `bytes_max`.
+    /// Adds the peak and the number of file descriptors to the report.
     ///
     /// # Errors
     /// If the process is gone.
-    pub(crate) fn judge_memory(&mut self, bytes_max: u64) -> Result<(), String> {
+    pub(crate) fn judge_memory/*>check_memory*/(&mut self, bytes_max: u64) -> Result<(), String> {
         let memory = self.process().memory()?;
         let descriptors = self.process().descriptors()?;
         self.report.bytes("peak RSS", memory.peak);
         self.report.figure("descriptors", descriptors);
-        let peak = memory.peak >> 20;
+        let peak_mib = memory.peak >> 20;
         self.report.require(
             memory.peak <= bytes_max,
-            format_args!("RSS reached {peak} MiB"),
+            format_args!("RSS reached {peak_mib} MiB"),
         );
         Ok(())
     }
 
-    /// Ends the healthy client and kills the broker.
+    /// Stops the healthy client, and kills the broker.
     ///
     /// # Errors
-    /// If something failed until now.
+    /// If a check has failed so far.
     pub(crate) async fn kill(self) -> Result<(), String> {
         self.healthy.stop().await?;
         self.broker.kill();
@@ -237,31 +246,32 @@ impl Stage {
         }
     }
 
-    /// Ends the healthy client, reads back what it wrote, looks into the log, and drains the
-    /// broker.
+    /// Stops the healthy client and the broker, runs the final checks, and returns the report.
     ///
     /// # Errors
-    /// If one of these cannot be done.
-    pub async fn close(self) -> Result<Report, String> {
-        let seen = self.report.to_string();
-        let closed = self.look_and_drain().await;
-        // What was seen until then says more than that it is gone.
-        closed.map_err(|what| format!("{what}\n{seen}"))
+    /// If the broker cannot be reached or drained, or its log cannot be read.
+    pub async fn close/*>finish*/(self) -> Result<Report, String> {
+        let report_so_far = self.report.to_string();
+        let result = self.look_and_drain().await;
+        // The report so far explains more than the mere fact that the broker is gone.
+        result.map_err(|error| format!("{error}\n{report_so_far}"))
     }
 
-    async fn look_and_drain(mut self) -> Result<Report, String> {
+    /// Checks that the broker still runs and that its high watermark covers all acknowledged
+    /// records. Then drains the broker, and checks that its log has no errors.
+    async fn look_and_drain/*>check_and_drain*/(mut self) -> Result<Report, String> {
         let acknowledged = self.healthy.stop().await?;
         let running = self.broker.is_running();
-        self.report.require(running, "the broker has ended");
+        self.report.require(running, "the broker has exited");
         let failed = |e: std::io::Error| format!("after the attack: {e}");
         let mut socket = Socket::connect(self.setup.port).await.map_err(failed)?;
         let request = fetch(TOPIC, 0, 0, 4096);
         let body = socket.ask(FETCH, &request).await.map_err(failed)?;
         let (code, _, high_watermark) = fetched(&body).map_err(failed)?;
-        let kept = u64::try_from(high_watermark).unwrap_or(0);
+        let stored = u64::try_from(high_watermark).unwrap_or(0);
         self.report.require(
-            code == ErrorCode::NONE && kept >= acknowledged,
-            format_args!("{acknowledged} records were acknowledged, {kept} are there: {code:?}"),
+            code == ErrorCode::NONE && stored >= acknowledged,
+            format_args!("{acknowledged} records were acknowledged, {stored} are stored: {code:?}"),
         );
         drop(socket);
         self.broker.drain().await?;
@@ -274,8 +284,8 @@ impl Stage {
     }
 }
 
-/// Lines of a log that need a person.
-fn alarms(log: &PathBuf) -> Result<Vec<String>, String> {
+/// Returns the first three lines of the log that report an error or a panic.
+fn alarms/*>error_lines*/(log: &PathBuf) -> Result<Vec<String>, String> {
     let text = fs::read_to_string(log).map_err(|e| format!("{}: {e}", log.display()))?;
     let alarms = text
         .lines()

@@ -1,4 +1,5 @@
-//! Which ports have TLS. Scenarios know a listener only by its port, so each of them also runs over TLS.
+//! Tracks which ports use TLS. Scenarios identify a listener only by its port, so each of them can
+//! run over TLS unchanged.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -14,15 +15,17 @@ use crate::Plan;
 /// The name in the broker's certificate.
 pub(crate) const HOST: &str = "127.0.0.1";
 
+/// The TLS connector for each port, or `None` for a plaintext port.
 static CONNECTORS: Mutex<BTreeMap<u16, Option<Connector>>> = Mutex::new(BTreeMap::new());
 
-/// None for a port without TLS.
+/// Returns the TLS connector for `port`, or `None` if its listener uses plaintext.
 pub(crate) fn connector(port: u16) -> Option<Connector> {
-    let all = CONNECTORS.lock().unwrap_or_else(PoisonError::into_inner);
-    all.get(&port).cloned().flatten()
+    let connectors = CONNECTORS.lock().unwrap_or_else(PoisonError::into_inner);
+    connectors.get(&port).cloned().flatten()
 }
 
-/// Makes a certificate if the plan has TLS. Gives the settings for the broker.
+/// Issues a certificate if the plan uses TLS, and registers the connector for the plan's three
+/// ports. Returns the broker's TLS settings.
 pub(crate) fn prepare(plan: &Plan) -> Result<Vec<(&'static str, String)>, String> {
     let mut connector = None;
     let mut settings = Vec::new();
@@ -48,7 +51,7 @@ pub(crate) fn prepare(plan: &Plan) -> Result<Vec<(&'static str, String)>, String
             ("ssl.keystore.location", path.display().to_string()),
         ];
     }
-    let mut all = CONNECTORS.lock().unwrap_or_else(PoisonError::into_inner);
-    all.extend((plan.port..=plan.port + 2).map(|port| (port, connector.clone())));
+    let mut connectors = CONNECTORS.lock().unwrap_or_else(PoisonError::into_inner);
+    connectors.extend((plan.port..=plan.port + 2).map(|port| (port, connector.clone())));
     Ok(settings)
 }

@@ -1,4 +1,4 @@
-//! Brokers, members and records for the tests of groups.
+//! Brokers, members and records for the tests of consumer groups.
 
 use std::ops::Range;
 use std::process::Command;
@@ -14,15 +14,17 @@ use crate::nodes::{soon, until};
 use crate::{BINARY, Broker, TOPIC, free_address};
 
 pub(crate) const GROUP: &str = "billing";
-pub(crate) const DESCRIBE: [&str; 5] = ["group", "describe", GROUP, "--format", "json"];
+/// The command that describes the test group as JSON.
+pub(crate) const DESCRIBE/*>DESCRIBE_GROUP*/: [&str; 5] = ["group", "describe", GROUP, "--format", "json"];
 
-/// No test waits for as long as its heartbeat interval or its session timeout.
-pub(crate) fn broker() -> Broker {
+/// Starts a broker whose heartbeat interval and session timeout are longer than any test waits.
+pub(crate) fn broker/*>start_broker*/() -> Broker {
     broker_with(100_000, |serve| serve)
 }
 
-/// A session lasts for ten heartbeats.
-pub(crate) fn broker_with(heartbeat_ms: u32, change: impl FnOnce(Serve) -> Serve) -> Broker {
+/// Starts a broker with this heartbeat interval for groups, and a session timeout of ten
+/// heartbeats. `change` adjusts its command line.
+pub(crate) fn broker_with/*>start_broker_with*/(heartbeat_ms: u32, change: impl FnOnce(Serve) -> Serve) -> Broker {
     let kafka = free_address();
     let native = free_address();
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -44,7 +46,8 @@ pub(crate) fn broker_with(heartbeat_ms: u32, change: impl FnOnce(Serve) -> Serve
     }
 }
 
-pub(crate) fn run(broker: &Broker, arguments: &[&str]) -> Vec<u8> {
+/// Runs a `corelog` command that must succeed, and returns its standard output.
+pub(crate) fn run/*>run_command*/(broker: &Broker, arguments: &[&str]) -> Vec<u8> {
     let mut command = Command::new(BINARY);
     let output = command
         .args(arguments)
@@ -55,20 +58,22 @@ pub(crate) fn run(broker: &Broker, arguments: &[&str]) -> Vec<u8> {
     output.stdout
 }
 
-pub(crate) fn describe(broker: &Broker) -> Value {
+/// Returns the test group as `corelog group describe` shows it.
+pub(crate) fn describe/*>describe_group*/(broker: &Broker) -> Value {
     serde_json::from_slice::<Value>(&run(broker, &DESCRIBE)).unwrap()[0].take()
 }
 
+/// Waits until the total lag of the test group equals `lag`.
 pub(crate) async fn until_lag(broker: &Broker, lag: i64) {
     until("the lag", async || describe(broker)["total_lag"] == lag).await;
 }
 
-pub(crate) fn at(topic: &str, partition: i32) -> TopicPartition {
+pub(crate) fn at/*>topic_partition*/(topic: &str, partition: i32) -> TopicPartition {
     TopicPartition::new(topic, PartitionIndex(partition))
 }
 
-/// A topic with one partition, and these numbers.
-pub(crate) async fn create_with(client: &Client, topic: &str, numbers: Range<i32>) {
+/// Creates a topic with one partition, and writes one record per number.
+pub(crate) async fn create_with/*>create_with_numbers*/(client: &Client, topic: &str, numbers: Range<i32>) {
     client
         .create_topic(topic, NewTopic::new().partitions(1))
         .await
@@ -76,9 +81,9 @@ pub(crate) async fn create_with(client: &Client, topic: &str, numbers: Range<i32
     write(client, topic, numbers).await;
 }
 
-/// Writes the numbers to the partitions by turns.
-pub(crate) async fn write(client: &Client, topic: &str, numbers: Range<i32>) {
-    let count = client.topic(topic).await.unwrap().partitions.len();
+/// Writes one record per number, round robin over the partitions, and waits for all of them.
+pub(crate) async fn write/*>write_numbers*/(client: &Client, topic: &str, numbers: Range<i32>) {
+    let partition_count = client.topic(topic).await.unwrap().partitions.len();
     let producer = client
         .producer(topic)
         .batch_bytes(1000)
@@ -87,7 +92,7 @@ pub(crate) async fn write(client: &Client, topic: &str, numbers: Range<i32>) {
         .unwrap();
     let mut acks = Vec::new();
     for n in numbers {
-        let partition = PartitionIndex(n % i32::try_from(count).unwrap());
+        let partition = PartitionIndex(n % i32::try_from(partition_count).unwrap());
         acks.push(
             producer
                 .send(Record::new(n.to_string()).partition(partition))
@@ -100,18 +105,21 @@ pub(crate) async fn write(client: &Client, topic: &str, numbers: Range<i32>) {
     }
 }
 
-pub(crate) fn number(message: &Message) -> i32 {
+/// Parses the number in a record's value.
+pub(crate) fn number/*>parse_number*/(message: &Message) -> i32 {
     let text = std::str::from_utf8(message.value.as_ref().unwrap());
     text.unwrap().parse().unwrap()
 }
 
-pub(crate) fn member(client: &Client) -> GroupConsumerBuilder {
+/// Returns a builder for a member of the test group that starts at the earliest offset.
+pub(crate) fn member/*>member_builder*/(client: &Client) -> GroupConsumerBuilder {
     client
         .group(GROUP)
         .topics([TOPIC])
         .start(Position::Earliest)
 }
 
+/// Builds the consumer, and waits until it has joined its group.
 pub(crate) async fn join(builder: GroupConsumerBuilder) -> GroupConsumer {
     soon("a join", tokio::spawn(builder.build()))
         .await
@@ -119,25 +127,26 @@ pub(crate) async fn join(builder: GroupConsumerBuilder) -> GroupConsumer {
         .unwrap()
 }
 
-pub(crate) async fn event(consumer: &mut GroupConsumer) -> Event {
+/// Waits for the consumer's next event, and panics on a timeout.
+pub(crate) async fn event/*>next_event*/(consumer: &mut GroupConsumer) -> Event {
     soon("an event", consumer.next_event()).await.unwrap()
 }
 
-/// The next records are these numbers, in any order.
-pub(crate) async fn expect(consumer: &mut GroupConsumer, numbers: Range<i32>) {
-    let mut found = Vec::new();
+/// Asserts that the consumer's next records are these numbers, in any order.
+pub(crate) async fn expect/*>expect_numbers*/(consumer: &mut GroupConsumer, numbers: Range<i32>) {
+    let mut received = Vec::new();
     for _ in numbers.clone() {
-        found.push(number(&soon("a record", consumer.next()).await.unwrap()));
+        received.push(number(&soon("a record", consumer.next()).await.unwrap()));
     }
-    found.sort_unstable();
-    assert_eq!(found, Vec::from_iter(numbers));
+    received.sort_unstable();
+    assert_eq!(received, Vec::from_iter(numbers));
 }
 
-/// The consumer is polled during `work`, and gets no record.
-pub(crate) async fn idling<T>(consumer: &mut GroupConsumer, work: impl Future<Output = T>) -> T {
+/// Polls the consumer until `work` completes, and asserts that it receives no record.
+pub(crate) async fn idling/*>idle_during*/<T>(consumer: &mut GroupConsumer, work: impl Future<Output = T>) -> T {
     tokio::select! {
         biased;
         message = consumer.next() => panic!("{message:?}"),
-        done = work => done,
+        output = work => output,
     }
 }

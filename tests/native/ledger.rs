@@ -1,7 +1,9 @@
-//! A producer and a consumer that run beside a test, and the check that each record came exactly once and in order.
+//! A producer and a consumer that run during a test, and the check that each record arrives exactly
+//! once and in order.
 //!
-//! Record *n* of a partition has the value *n*, and there is no other producer. So it must be acknowledged at offset *n*, and
-//! be the *n*-th that a consumer gets. A duplicate, a gap or a swap breaks that, in the log or on the way from it.
+//! Record *n* of a partition has the value *n*, and there is no other producer. So it must be
+//! acknowledged at offset *n*, and be the *n*-th record that a consumer receives. A duplicate, a
+//! gap or a swap breaks that rule, whether it occurs in the log or on the way to the consumer.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,82 +15,88 @@ use tokio::task::JoinHandle;
 use crate::TOPIC;
 use crate::nodes::{soon, until};
 
-/// Batches of a partition that the producer may have under way.
-const BURST: i64 = 5;
+/// The number of batches per partition that the producer may have in flight.
+const BURST/*>BURST_BATCHES*/: i64 = 5;
 
-/// The offset and the value of each record, by partition, in the order in which they came.
+/// A shared list of the observed records of each partition, in order of arrival.
 #[derive(Clone, Default)]
-struct Ledger(Arc<Mutex<Vec<Records>>>);
+struct Ledger/*>RecordLedger*/(Arc<Mutex<Vec<Records>>>);
 
-type Records = Vec<(i64, i64)>;
+/// The offset and the value of each observed record of one partition.
+type Records/*>PartitionRecords*/ = Vec<(i64, i64)>;
 
-pub(crate) struct Traffic {
+/// A background producer and consumer, with the records that each has observed.
+pub(crate) struct Traffic/*>CheckedTraffic*/ {
     acknowledged: Ledger,
     consumed: Ledger,
-    is_over: Arc<AtomicBool>,
+    is_over/*>should_stop*/: Arc<AtomicBool>,
     writers: Vec<JoinHandle<()>>,
     reader: JoinHandle<()>,
 }
 
 impl Ledger {
     fn new(partitions: i32) -> Self {
-        let each = (0..partitions).map(|_| Vec::new());
-        Self(Arc::new(Mutex::new(each.collect())))
+        let lists = (0..partitions).map(|_| Vec::new());
+        Self(Arc::new(Mutex::new(lists.collect())))
     }
 
-    fn note(&self, partition: PartitionIndex, offset: Offset, value: i64) {
-        let at = usize::try_from(partition.0).unwrap();
-        self.0.lock().unwrap()[at].push((offset.0, value));
+    fn note/*>record*/(&self, partition: PartitionIndex, offset: Offset, value: i64) {
+        let index = usize::try_from(partition.0).unwrap();
+        self.0.lock().unwrap()[index].push((offset.0, value));
     }
 
+    /// Returns the number of records of each partition.
     fn counts(&self) -> Vec<usize> {
         self.0.lock().unwrap().iter().map(Vec::len).collect()
     }
 
+    /// Asserts that each partition has the values from 0 up to its count, in order and at equal
+    /// offsets.
     #[track_caller]
-    fn check(&self, what: &str, counts: &[usize]) {
-        let all = self.0.lock().unwrap();
-        for (at, (records, count)) in all.iter().zip(counts).enumerate() {
-            assert_eq!(judge(records, *count), Ok(()), "{what}, partition {at}");
+    fn check(&self, description: &str, counts: &[usize]) {
+        let partitions = self.0.lock().unwrap();
+        for (partition, (records, count)) in partitions.iter().zip(counts).enumerate() {
+            assert_eq!(judge(records, *count), Ok(()), "{description}, partition {partition}");
         }
     }
 }
 
-/// Whether these are the `count` records of a partition.
-fn judge(records: &[(i64, i64)], count: usize) -> Result<(), String> {
+/// Checks that there are `count` records, and that record *n* has offset *n* and value *n*.
+fn judge/*>check_sequence*/(records: &[(i64, i64)], count: usize) -> Result<(), String> {
     match (0..).zip(records).find(|(n, record)| **record != (*n, *n)) {
-        Some((n, (offset, value))) => Err(format!("{value} at {offset} came as number {n}")),
-        None if records.len() != count => Err(format!("{} of {count} came", records.len())),
+        Some((n, (offset, value))) => Err(format!("record {n} has value {value} at offset {offset}")),
+        None if records.len() != count => Err(format!("{} of {count} records arrived", records.len())),
         None => Ok(()),
     }
 }
 
 impl Traffic {
+    /// Starts one writer task per partition of the test topic, and one consumer.
     pub(crate) async fn start(client: &Client, partitions: i32) -> Self {
         let acknowledged = Ledger::new(partitions);
         let consumed = Ledger::new(partitions);
-        // Each record is a batch, so several are under way when a node dies.
+        // Each record is its own batch, so several are in flight when a node dies.
         let producer = client.producer(TOPIC).batch_bytes(1);
         let producer = soon("a producer", producer.build()).await.unwrap();
-        let is_over = Arc::new(AtomicBool::new(false));
+        let should_stop = Arc::new(AtomicBool::new(false));
         let writers = (0..partitions).map(PartitionIndex).map(|partition| {
             let producer = producer.clone();
-            let is_over = Arc::clone(&is_over);
-            tokio::spawn(write(producer, partition, acknowledged.clone(), is_over))
+            let should_stop = Arc::clone(&should_stop);
+            tokio::spawn(write(producer, partition, acknowledged.clone(), should_stop))
         });
         Self {
             writers: writers.collect(),
             reader: tokio::spawn(read(consumer(client).await, consumed.clone())),
             acknowledged,
             consumed,
-            is_over,
+            is_over: should_stop,
         }
     }
 
     /// Waits until records that were sent after this call have been read from each partition.
-    pub(crate) async fn goes_on(&self, what: &str) {
+    pub(crate) async fn goes_on/*>until_progress*/(&self, description: &str) {
         let before = self.acknowledged.counts();
-        until(what, async || {
+        until(description, async || {
             let has_failed = self
                 .writers
                 .iter()
@@ -96,15 +104,16 @@ impl Traffic {
                 .any(JoinHandle::is_finished);
             assert!(
                 !has_failed,
-                "{what}: the producer or the consumer has failed"
+                "{description}: the producer or the consumer has failed"
             );
-            let mut both = self.consumed.counts().into_iter().zip(&before);
-            both.all(|(now, before)| now > before + 3 * BURST.unsigned_abs() as usize)
+            let mut counts = self.consumed.counts().into_iter().zip(&before);
+            counts.all(|(now, before)| now > before + 3 * BURST.unsigned_abs() as usize)
         })
         .await;
     }
 
-    /// Stops, and checks the acknowledgements, what the consumer got, and what the log has now.
+    /// Stops the traffic. Checks the acknowledgements, the consumed records, and a new read of the
+    /// log.
     pub(crate) async fn check(self, client: &Client) {
         self.is_over.store(true, Ordering::Relaxed);
         for writer in self.writers {
@@ -114,51 +123,54 @@ impl Traffic {
         self.acknowledged.check("acknowledged", &counts);
         let partitions = i32::try_from(counts.len()).unwrap();
         let stored = Ledger::new(partitions);
-        let again = tokio::spawn(read(consumer(client).await, stored.clone()));
-        for (what, ledger) in [("consumed", &self.consumed), ("stored", &stored)] {
+        let second_reader = tokio::spawn(read(consumer(client).await, stored.clone()));
+        for (description, ledger) in [("consumed", &self.consumed), ("stored", &stored)] {
             let has_all = async || {
                 ledger
                     .counts()
                     .iter()
                     .zip(&counts)
-                    .all(|(has, all)| has >= all)
+                    .all(|(count, expected)| count >= expected)
             };
-            until(what, has_all).await;
-            ledger.check(what, &counts);
+            until(description, has_all).await;
+            ledger.check(description, &counts);
         }
-        [again, self.reader].iter().for_each(JoinHandle::abort);
+        [second_reader, self.reader].iter().for_each(JoinHandle::abort);
         let latest = (0..partitions).map(|index| (PartitionIndex(index), Position::Latest));
         let ends = client.offsets(TOPIC, &latest.collect()).await.unwrap();
         let ends = ends.values().map(|end| usize::try_from(end.0).unwrap());
-        assert_eq!(ends.collect::<Vec<_>>(), counts, "nothing lies behind");
+        assert_eq!(ends.collect::<Vec<_>>(), counts, "the log ends after the acknowledged records");
     }
 }
 
+/// Creates a consumer of the test topic that starts at offset 0.
 async fn consumer(client: &Client) -> Consumer {
     let consumer = client.consumer(TOPIC).start(Position::Offset(Offset(0)));
     soon("a consumer", consumer.build()).await.unwrap()
 }
 
-/// Any error fails the test.
-async fn write(producer: Producer, to: PartitionIndex, ledger: Ledger, is_over: Arc<AtomicBool>) {
+/// Writes ascending values to `partition` in bursts, and records their acknowledgements. Any error
+/// fails the test.
+async fn write(producer: Producer, partition: PartitionIndex, ledger: Ledger, should_stop: Arc<AtomicBool>) {
     for first in (0..).map(|round| round * BURST) {
         let mut acks = Vec::new();
         for value in first..first + BURST {
-            let record = Record::new(value.to_string()).partition(to);
+            let record = Record::new(value.to_string()).partition(partition);
             acks.push((value, producer.send(record).await.unwrap()));
         }
         for (value, ack) in acks {
             let written = ack.await.unwrap();
             ledger.note(written.partition, written.offset, value);
         }
-        if is_over.load(Ordering::Relaxed) {
+        if should_stop.load(Ordering::Relaxed) {
             return;
         }
-        // Leaves the nodes the CPU for their elections.
+        // Leave CPU time to the nodes for their elections.
         corelog_faults::pause(Duration::from_millis(5)).await;
     }
 }
 
+/// Records every consumed record in `ledger`, until the task is aborted.
 async fn read(mut consumer: Consumer, ledger: Ledger) {
     loop {
         let record = consumer.next().await.unwrap();

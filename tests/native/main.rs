@@ -1,4 +1,4 @@
-//! The native client against broker processes.
+//! Tests the native client against broker processes.
 
 mod bench;
 mod bytes;
@@ -27,19 +27,24 @@ use tempfile::TempDir;
 const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
 const TOPIC: &str = "events";
 
+/// A single broker process with a native listener, on a temporary data directory.
 struct Broker {
     process: Process,
+    /// The address of the Kafka listener.
     kafka: String,
+    /// The address of the native listener of core 0.
     native: String,
     dir: TempDir,
 }
 
-/// Its neighbour is free too: the native door has one a core.
+/// Returns a loopback address with a free port. The next port is free too, because the native
+/// listener takes one port per core.
 fn free_address() -> String {
     format!("127.0.0.1:{}", corelog_faults::free_ports())
 }
 
 impl Broker {
+    /// Starts a broker with two cores, and waits until it is ready.
     fn start() -> Self {
         let kafka = free_address();
         let native = free_address();
@@ -52,21 +57,23 @@ impl Broker {
         }
     }
 
-    /// As SIGKILL does it.
+    /// Sends SIGKILL, and waits for the exit.
     fn kill(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
     }
 
+    /// Starts the broker again on the same directory and addresses, with this value of `--cores`.
     fn restart(&mut self, cores: &str) {
         self.process = serve(&self.dir, &self.kafka, &self.native, cores);
     }
 
+    /// Returns a builder for a client of this broker.
     fn builder(&self) -> Builder {
         Client::builder().bootstrap(&self.native)
     }
 
-    /// A client, and the topic with so many partitions.
+    /// Connects a client, and creates the test topic with this many partitions.
     async fn client(&self, partitions: i32) -> Client {
         let client = self.builder().connect().await.unwrap();
         let topic = NewTopic::new().partitions(partitions);
@@ -75,17 +82,18 @@ impl Broker {
     }
 }
 
+/// Starts a broker with these listener addresses, and waits until it is ready.
 fn serve(dir: &TempDir, kafka: &str, native: &str, cores: &str) -> Process {
     let serve = Serve::new(BINARY).kafka(kafka).native(native);
     serve.cores(cores).data(dir.path()).start()
 }
 
 #[tokio::test]
-async fn the_example_does_what_it_says() {
+async fn the_example_does_what_it_says/*>the_round_trip_example_has_the_expected_output*/() {
     let broker = Broker::start();
-    let said = round_trip::run(&broker.native).await.unwrap();
+    let output = round_trip::run(&broker.native).await.unwrap();
     assert_eq!(
-        said,
+        output,
         [
             "1 partition",
             "last offset 19",

@@ -1,4 +1,4 @@
-//! Three nodes with native listeners, and what tests do to them.
+//! A cluster of three nodes with native listeners, and helpers that wait for its state.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,20 +9,24 @@ use tempfile::TempDir;
 
 use crate::{BINARY, TOPIC};
 
-/// Ample on a busy machine; nothing waits for it to pass.
+/// The timeout of each wait. It is ample on a busy machine, and a passing test never reaches it.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) struct Nodes {
-    /// In the order of their ids, which are 1 to 3.
+/// Three broker processes with native listeners that form a cluster.
+pub(crate) struct Nodes/*>NativeCluster*/ {
+    /// The nodes with the ids 1 to 3, in that order.
     nodes: Vec<Node>,
     secured: Option<Secured>,
+    /// The values that every node gets with `--set`.
     settings: &'static [&'static str],
 }
 
-/// Its ports are Kafka's, HTTP's, two for peers and two native ones.
+/// One node of the cluster, which may be running or stopped.
 struct Node {
-    /// It ends before its directory is removed.
+    /// The running broker. It is declared before `dir`, so it is killed before its files are
+    /// removed.
     process: Option<Process>,
+    /// The first of six ports: Kafka, HTTP, two for peers, and two for the native protocol.
     port: u16,
     dir: TempDir,
 }
@@ -32,11 +36,12 @@ impl Nodes {
         Self::start_with(None)
     }
 
+    /// Starts the cluster, with TLS and SASL if `secured` is given.
     pub(crate) fn start_with(secured: Option<Secured>) -> Self {
         Self::start_with_settings(secured, &[])
     }
 
-    /// Each setting is a value of `--set`.
+    /// Starts the cluster, and waits until all nodes are ready. Each setting is a value of `--set`.
     pub(crate) fn start_with_settings(
         secured: Option<Secured>,
         settings: &'static [&'static str],
@@ -47,62 +52,66 @@ impl Nodes {
             dir: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
         };
         let nodes = (0..3).map(node).collect();
-        let mut all = Self {
+        let mut cluster = Self {
             nodes,
             secured,
             settings,
         };
-        (0..3).for_each(|at| all.spawn(at, |serve| serve));
-        (0..3).for_each(|at| assert!(all.process(at).is_started()));
-        all
+        (0..3).for_each(|index| cluster.spawn(index, |serve| serve));
+        (0..3).for_each(|index| assert!(cluster.process(index).is_started()));
+        cluster
     }
 
-    /// The second node has two cores and the others one, so a partition's core depends on its leader.
-    fn spawn(&mut self, at: usize, change: impl FnOnce(Serve) -> Serve) {
+    /// Starts a node without waiting for it. The second node has two cores and the others one, so a
+    /// partition's core depends on its leader.
+    fn spawn(&mut self, index: usize, change: impl FnOnce(Serve) -> Serve) {
         let peers = |node: &Node| format!("127.0.0.1:{}", node.port + 2);
         let join: Vec<String> = self.nodes.iter().map(peers).collect();
-        let node = &self.nodes[at];
+        let node = &self.nodes[index];
         let mut serve = Serve::new(BINARY)
             .at("127.0.0.1", node.port)
-            .native(&self.native(at))
-            .cores(1 + at % 2)
+            .native(&self.native(index))
+            .cores(1 + index % 2)
             .data(node.dir.path())
-            .args(["--node-id", &id(at).to_string()])
+            .args(["--node-id", &id(index).to_string()])
             .args(["--join", &join.join(","), "--listen-peers", &peers(node)])
             .args(self.settings.iter().flat_map(|&setting| ["--set", setting]))
             .args(["--set", "log.journal_file_bytes=16MiB"]);
         if let Some(secured) = &self.secured {
-            serve = serve.secured(secured, at);
+            serve = serve.secured(secured, index);
         }
-        self.nodes[at].process = Some(change(serve).spawn().unwrap());
+        self.nodes[index].process = Some(change(serve).spawn().unwrap());
     }
 
-    pub(crate) fn restart(&mut self, at: usize) {
-        self.restart_with(at, |serve| serve);
+    /// Starts a stopped node, and waits until it is ready.
+    pub(crate) fn restart(&mut self, index: usize) {
+        self.restart_with(index, |serve| serve);
     }
 
-    pub(crate) fn restart_with(&mut self, at: usize, change: impl FnOnce(Serve) -> Serve) {
-        self.spawn(at, change);
-        assert!(self.process(at).is_started());
+    /// Starts a stopped node with a command line that `change` adjusts, and waits until it is
+    /// ready.
+    pub(crate) fn restart_with(&mut self, index: usize, change: impl FnOnce(Serve) -> Serve) {
+        self.spawn(index, change);
+        assert!(self.process(index).is_started());
     }
 
-    pub(crate) fn process(&mut self, at: usize) -> &mut Process {
-        self.nodes[at].process.as_mut().unwrap()
+    pub(crate) fn process(&mut self, index: usize) -> &mut Process {
+        self.nodes[index].process.as_mut().unwrap()
     }
 
-    /// By SIGKILL.
-    pub(crate) fn kill(&mut self, at: usize) {
-        self.nodes[at].process = None;
+    /// Kills a node with SIGKILL.
+    pub(crate) fn kill(&mut self, index: usize) {
+        self.nodes[index].process = None;
     }
 
-    /// Of core 0.
-    pub(crate) fn native(&self, at: usize) -> String {
-        format!("127.0.0.1:{}", self.nodes[at].port + 4)
+    /// Returns the address of the native listener on a node's core 0.
+    pub(crate) fn native/*>native_address*/(&self, index: usize) -> String {
+        format!("127.0.0.1:{}", self.nodes[index].port + 4)
     }
 
     /// Repeats a command until it succeeds, and returns its output.
     #[track_caller]
-    pub(crate) fn until(&self, arguments: &[&str]) -> Vec<u8> {
+    pub(crate) fn until/*>run_until_success*/(&self, arguments: &[&str]) -> Vec<u8> {
         let kafka = |node: &Node| format!("127.0.0.1:{}", node.port);
         let brokers: Vec<String> = self.nodes.iter().map(kafka).collect();
         let mut command = Command::new(BINARY);
@@ -110,56 +119,59 @@ impl Nodes {
         if let Some(secured) = &self.secured {
             command.env("CORELOG_SECURITY__DIR", secured.dir());
         }
-        let until = Instant::now() + WAIT_MAX;
+        let deadline = Instant::now() + WAIT_MAX;
         loop {
             let output = command.output().unwrap();
             if output.status.success() {
                 return output.stdout;
             }
-            assert!(Instant::now() < until, "{arguments:?}: {output:?}");
+            assert!(Instant::now() < deadline, "{arguments:?}: {output:?}");
         }
     }
 
-    /// Waits until the other nodes have all that this one has.
+    /// Waits until `cluster may-stop` permits stopping the node, because the others have all its
+    /// data.
     #[track_caller]
-    pub(crate) fn until_it_may_stop(&self, at: usize) {
-        self.until(&["cluster", "may-stop", &id(at).to_string()]);
+    pub(crate) fn until_it_may_stop/*>until_may_stop*/(&self, index: usize) {
+        self.until(&["cluster", "may-stop", &id(index).to_string()]);
     }
 }
 
-pub(crate) fn id(at: usize) -> NodeId {
-    NodeId(i32::try_from(at).unwrap() + 1)
+/// Returns the id of the node at `index`.
+pub(crate) fn id/*>node_id*/(index: usize) -> NodeId {
+    NodeId(i32::try_from(index).unwrap() + 1)
 }
 
-/// Waits for what must come.
-pub(crate) async fn soon<T>(what: &str, comes: impl Future<Output = T>) -> T {
-    let came = tokio::time::timeout(WAIT_MAX, comes).await;
-    came.unwrap_or_else(|_| panic!("waited in vain for {what}"))
+/// Awaits `future`, and panics with `description` after [`WAIT_MAX`].
+pub(crate) async fn soon/*>with_timeout*/<T>(description: &str, future: impl Future<Output = T>) -> T {
+    let result = tokio::time::timeout(WAIT_MAX, future).await;
+    result.unwrap_or_else(|_| panic!("timed out waiting for {description}"))
 }
 
-pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    soon(what, async {
-        while !is_so().await {
+/// Polls `condition` until it holds, and panics with `description` after [`WAIT_MAX`].
+pub(crate) async fn until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+    soon(description, async {
+        while !condition().await {
             corelog_faults::pause(Duration::from_millis(10)).await;
         }
     })
     .await;
 }
 
-/// The leader of each partition of the topic; none while one is missing.
+/// Returns the leader of each partition of the test topic, or an empty list if one is missing.
 pub(crate) async fn leaders(client: &Client) -> Vec<NodeId> {
     let topic = client.topic(TOPIC).await.unwrap();
     let leaders: Option<Vec<NodeId>> = topic.partitions.iter().map(|p| p.leader).collect();
     leaders.unwrap_or_default()
 }
 
-/// Creates the topic, and waits until all three nodes lead some of it.
-pub(crate) async fn create(client: &Client, partitions: i32, replicas: i16) {
+/// Creates the test topic, and waits until each of the three nodes leads one of its partitions.
+pub(crate) async fn create/*>create_test_topic*/(client: &Client, partitions: i32, replicas: i16) {
     let topic = NewTopic::new().partitions(partitions).replicas(replicas);
     client.create_topic(TOPIC, topic).await.unwrap();
     until("leaders on all nodes", async || {
         let leaders = leaders(client).await;
-        (0..3).all(|at| leaders.contains(&id(at)))
+        (0..3).all(|index| leaders.contains(&id(index)))
     })
     .await;
 }

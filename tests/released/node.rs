@@ -1,4 +1,4 @@
-//! A broker on a released data directory, and a client of it.
+//! A broker on a data directory that a released version wrote, and a client for it.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,68 +15,73 @@ use corelog_wire::kafka::ErrorCode;
 use serde_json::{Value, json};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
-/// How long a leader or a coordinator may take to be there.
-pub(crate) const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
+/// How long a leader or a coordinator may take to become available.
+pub(crate) const ANSWERED_WITHIN/*>RESPONSE_TIMEOUT*/: Duration = Duration::from_secs(120);
 
-/// A running broker. Dropped, it is killed.
-pub(crate) struct Process(corelog_faults::Process);
+/// A running broker. Dropping it kills the process.
+pub(crate) struct Process/*>NodeProcess*/(corelog_faults::Process);
 
 /// A client of one broker, or of a cluster.
-pub(crate) struct Node {
+pub(crate) struct Node/*>NodeClient*/ {
     pub(crate) client: Client,
 }
 
-/// Who answers a request.
+/// The role of the node that a request is sent to.
 #[derive(Clone, Copy)]
-pub(crate) enum To<'a> {
+pub(crate) enum To/*>Recipient*/<'a> {
+    /// The leader of this topic and partition.
     Leader(&'a str, i32),
+    /// The coordinator of this consumer group.
     Coordinator(&'a str),
 }
 
 impl Process {
-    /// Starts a broker with Kafka's protocol at `port` and HTTP at the next one, and does not wait for it.
-    /// `file` has settings to start with, or is null.
-    pub(crate) fn start(dir: &Path, port: u16, file: &Value, more: &[&str]) -> Self {
+    /// Starts a broker without waiting for it, with Kafka at `port` and HTTP at the next port.
+    /// `settings` is a JSON object of values for `--set`, or null.
+    pub(crate) fn start(dir: &Path, port: u16, settings: &Value, arguments: &[&str]) -> Self {
         let mut serve = Serve::new(BINARY).at("127.0.0.1", port).any_cores();
-        for (key, value) in file.as_object().into_iter().flatten() {
+        for (key, value) in settings.as_object().into_iter().flatten() {
             serve = serve.args(["-s", &format!("{key}={}", value.as_str().unwrap())]);
         }
-        Self(serve.data(dir).args(more).spawn().unwrap())
+        Self(serve.data(dir).args(arguments).spawn().unwrap())
     }
 
-    /// Waits until it serves. False if it ends before.
-    pub(crate) fn is_started(&mut self) -> bool {
+    /// Blocks until the broker is ready. Returns false if it exits first.
+    pub(crate) fn is_started/*>wait_until_ready*/(&mut self) -> bool {
         self.0.is_started()
     }
 
-    /// The exit code, once it has ended by itself.
-    pub(crate) fn code(&mut self) -> Option<i32> {
+    /// Returns the exit code, or `None` while the process runs.
+    pub(crate) fn code/*>exit_code*/(&mut self) -> Option<i32> {
         self.0
             .try_wait()
             .unwrap()
             .map(|status| status.code().unwrap())
     }
 
-    /// By SIGTERM, as a user does it.
+    /// Stops the broker with SIGTERM, and asserts that it exits with code 0.
     pub(crate) fn stop(mut self) {
         assert!(self.0.stop());
     }
 }
 
 impl Node {
-    /// A single broker, at free ports.
+    /// Starts a single broker at free ports with the settings in `expected["file"]`, and connects
+    /// to it.
     pub(crate) async fn start(dir: &Path, cores: &str, expected: &Value) -> (Process, Self) {
         let port = corelog_faults::free_ports();
         let mut process = Process::start(dir, port, &expected["file"], &["--cores", cores]);
-        assert!(process.is_started(), "{} opens", dir.display());
+        assert!(process.is_started(), "the broker did not start on {}", dir.display());
         (process, Self::connect(port).await)
     }
 
+    /// Connects to a local port in plaintext.
     pub(crate) async fn connect(port: u16) -> Self {
         let node = Self::connect_as(port, "corelog", Security::plaintext());
         node.await.unwrap()
     }
 
+    /// Connects to a local port with this client id and these security settings.
     pub(crate) async fn connect_as(
         port: u16,
         client_id: &str,
@@ -93,45 +98,47 @@ impl Node {
         Ok(Self { client })
     }
 
-    /// Asks the only node.
-    pub(crate) async fn ask(&self, request: &dyn AnyRequest) -> Reply {
+    /// Sends a request to the only node, and returns its reply.
+    pub(crate) async fn ask/*>request*/(&self, request: &dyn AnyRequest) -> Reply {
         let wait = Duration::from_secs(1);
-        let asked = self
+        let call = self
             .client
             .call_node(self.node(), 0..=i16::MAX, request, wait);
-        asked.await.unwrap()
+        call.await.unwrap()
     }
 
-    /// Asks again while the code of the answer says that another node is in charge, or none is yet.
-    pub(crate) async fn ask_at(
+    /// Sends a request to a leader or coordinator. Retries while `code_of` finds an error in the
+    /// reply which means that another node has the role, or none has it yet.
+    pub(crate) async fn ask_at/*>request_to*/(
         &self,
-        to: To<'_>,
+        recipient: To<'_>,
         versions: RangeInclusive<i16>,
         request: &dyn AnyRequest,
         code_of: impl Fn(&Reply) -> ErrorCode,
     ) -> Reply {
-        const LATER: [ErrorCode; 5] = [
+        const LATER/*>RETRIABLE*/: [ErrorCode; 5] = [
             ErrorCode::LEADER_NOT_AVAILABLE,
             ErrorCode::NOT_LEADER_OR_FOLLOWER,
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             ErrorCode::COORDINATOR_NOT_AVAILABLE,
             ErrorCode::NOT_COORDINATOR,
         ];
-        let since = Instant::now();
+        let started = Instant::now();
         let wait = Duration::from_secs(30);
         loop {
-            let node = self.find(to).await;
-            let asked = self.client.call_node(node, versions.clone(), request, wait);
-            let reply = asked.await.unwrap();
-            if !LATER.contains(&code_of(&reply)) || since.elapsed() > ANSWERED_WITHIN {
+            let node = self.find(recipient).await;
+            let call = self.client.call_node(node, versions.clone(), request, wait);
+            let reply = call.await.unwrap();
+            if !LATER.contains(&code_of(&reply)) || started.elapsed() > ANSWERED_WITHIN {
                 return reply;
             }
             corelog_faults::pause(Duration::from_millis(50)).await;
         }
     }
 
-    async fn find(&self, to: To<'_>) -> NodeId {
-        match to {
+    /// Looks up the node that currently has the role.
+    async fn find/*>find_recipient*/(&self, recipient: To<'_>) -> NodeId {
+        match recipient {
             To::Coordinator(group) => self.client.group_coordinator(group).await.unwrap(),
             To::Leader(topic, partition) => {
                 let topics = self.client.topics(TopicFilter::Named(&[topic])).await;
@@ -143,20 +150,21 @@ impl Node {
         }
     }
 
-    fn node(&self) -> NodeId {
+    /// Returns the id of the first broker in the client's metadata.
+    fn node/*>first_node_id*/(&self) -> NodeId {
         *self.client.known().brokers.keys().next().unwrap()
     }
 
-    /// Who a single node is, and its settings.
+    /// Asserts that a single node has the expected cluster id, node id and broker settings.
     pub(crate) async fn check_identity(&self, name: &str, expected: &Value) {
         let cluster = self.client.describe_cluster().await.unwrap();
         assert_eq!(expected["cluster_id"], json!(cluster.cluster_id), "{name}");
         assert_eq!(expected["node_id"], json!(self.node().0), "{name}");
-        let made = self.settings_of(self.node()).await;
-        assert_eq!(expected["broker_settings"], made, "{name}");
+        let settings = self.settings_of(self.node()).await;
+        assert_eq!(expected["broker_settings"], settings, "{name}");
     }
 
-    /// The settings that somebody made for this broker, or for all.
+    /// Returns the settings that were set explicitly, for this broker or for all brokers.
     pub(crate) async fn settings_of(&self, node: NodeId) -> Value {
         let resource = ConfigResource::Broker(node);
         let configs = self.client.describe_configs(&resource).await.unwrap();
@@ -166,40 +174,41 @@ impl Node {
         ))
     }
 
-    /// The topic `plain` inherits the settings of the cluster.
+    /// Asserts that the topic `plain` inherits the expected cluster settings.
     pub(crate) async fn check_inherited(&self, name: &str, expected: &Value) {
         let settings = expected["cluster_settings"].as_object();
         for (key, value) in settings.into_iter().flatten() {
             let resource = ConfigResource::Topic("plain".to_owned());
             let configs = self.client.describe_configs(&resource).await.unwrap();
-            let found = configs.iter().find(|entry| entry.name == *key).unwrap();
-            assert_eq!(found.value.as_deref(), value.as_str(), "{name} {key}");
+            let inherited = configs.iter().find(|entry| entry.name == *key).unwrap();
+            assert_eq!(inherited.value.as_deref(), value.as_str(), "{name} {key}");
         }
     }
 
-    /// Which topics there are, and all settings that somebody made for them.
+    /// Asserts which topics exist, and checks their partition counts, ids and explicit settings.
     pub(crate) async fn check_topics(&self, name: &str, expected: &Value) {
         let metadata = self.client.metadata(TopicFilter::All).await.unwrap().topics;
         for absent in expected["absent"]["topics"].as_array().unwrap() {
             assert!(!metadata.contains_key(absent.as_str().unwrap()), "{absent}");
         }
         for (topic, expected) in expected["topics"].as_object().unwrap() {
-            let found = &metadata[topic];
+            let actual = &metadata[topic];
             let partitions = expected["partitions"].as_array().unwrap().len();
-            assert_eq!(found.partitions.len(), partitions, "{name} {topic}");
-            // Topics of the last load are told without these.
+            assert_eq!(actual.partitions.len(), partitions, "{name} {topic}");
+            // The expected data has no id and no settings for the topics of the last load.
             if let Some(id) = expected["id"].as_str() {
-                assert_eq!(found.id.to_string(), id, "{name} {topic}");
+                assert_eq!(actual.id.to_string(), id, "{name} {topic}");
                 let resource = ConfigResource::Topic(topic.clone());
                 let configs = self.client.describe_configs(&resource).await.unwrap();
-                let made = made(configs, &[ConfigSource::Topic]);
-                assert_eq!(expected["settings"], json!(made), "{name} {topic}");
+                let settings = made(configs, &[ConfigSource::Topic]);
+                assert_eq!(expected["settings"], json!(settings), "{name} {topic}");
             }
         }
     }
 }
 
-fn made(configs: Vec<ConfigEntry>, by: &[ConfigSource]) -> BTreeMap<String, Option<String>> {
-    let made = configs.into_iter().filter(|c| by.contains(&c.source));
-    made.map(|entry| (entry.name, entry.value)).collect()
+/// Returns the names and values of the configs that come from one of `sources`.
+fn made/*>configs_from_sources*/(configs: Vec<ConfigEntry>, sources: &[ConfigSource]) -> BTreeMap<String, Option<String>> {
+    let matching = configs.into_iter().filter(|c| sources.contains(&c.source));
+    matching.map(|entry| (entry.name, entry.value)).collect()
 }

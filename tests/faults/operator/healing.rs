@@ -1,4 +1,4 @@
-//! The wait for a whole cluster, and the commands that `cluster health` names on the way.
+//! Waits for a healthy cluster, and runs the recovery commands that `cluster health` advises.
 
 use std::time::{Duration, Instant};
 
@@ -9,61 +9,67 @@ use super::steps::{add_node, alter_replicas};
 use crate::metrics::is_ready;
 use crate::{Run, pause};
 
-const HEALED_WITHIN: Duration = Duration::from_secs(180);
-/// The operator recovers only if health has named the command for so long.
-const NAMED_FOR: Duration = Duration::from_secs(2);
-const RECOVER: &str = "cluster recover";
+/// How long a cluster may take to become healthy, or a node to become ready.
+const HEALED_WITHIN/*>HEAL_TIMEOUT*/: Duration = Duration::from_secs(180);
+/// How long `cluster health` must keep giving the same advice before the operator follows it.
+const NAMED_FOR/*>ADVICE_AGE_MIN*/: Duration = Duration::from_secs(2);
+const RECOVER/*>RECOVER_COMMAND*/: &str = "cluster recover";
 
-/// Which partitions may wait for a person after a step.
+/// The partitions for which the operator may run recovery commands after a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Commands {
-    /// The disks of a quorum of each checked partition are intact, so those heal by themselves.
+pub(crate) enum Commands/*>ManualRecovery*/ {
+    /// Only the unchecked topic may need a command. Each checked partition still has a quorum of
+    /// intact disks, so it must heal by itself.
     ForUnchecked,
+    /// Any partition may need a command, because the step may have destroyed its quorum.
     ForAll,
 }
 
-/// Waits until every node is ready and calls the cluster healthy, and nothing moves. Gives how many commands that took.
+/// Waits until every node is ready and reports a healthy cluster, and no partition is moving.
+/// Meanwhile it runs the advised commands that `recovery` permits, and returns their number.
 ///
 /// # Errors
-/// What is still wrong after three minutes, or a node has ended that had no reason to.
+/// If a problem remains after three minutes, or a node has exited without a reason.
 pub(crate) async fn heal(
     run: &mut Run,
-    site: &mut Site,
-    commands: Commands,
+    cluster: &mut Site,
+    recovery: Commands,
 ) -> Result<u64, String> {
-    let since = Instant::now();
-    let mut named = None::<Instant>;
-    let mut third_named = None::<Instant>;
-    let mut count = 0;
-    let mut answer = String::new();
+    let started = Instant::now();
+    let mut recover_advised_at = None::<Instant>;
+    let mut third_advised_at = None::<Instant>;
+    let mut command_count = 0;
+    let mut recover_output = String::new();
     loop {
-        restart_refusing(site)?;
-        let Err(trouble) = look(site).await else {
-            site.members.iter_mut().for_each(|m| m.may_refuse = false);
-            return Ok(count);
+        restart_refusing(cluster)?;
+        let Err(problem) = look(cluster).await else {
+            cluster.members.iter_mut().for_each(|m| m.may_refuse = false);
+            return Ok(command_count);
         };
-        if since.elapsed() > HEALED_WITHIN {
-            return Err(format!("the cluster does not heal: {trouble} {answer}"));
+        if started.elapsed() > HEALED_WITHIN {
+            return Err(format!("the cluster did not heal: {problem} {recover_output}"));
         }
-        let needs_third = commands == Commands::ForAll && names_third_replica(&trouble);
-        third_named = needs_third.then(|| third_named.unwrap_or_else(Instant::now));
-        if site.replicas == 2 && third_named.is_some_and(|since| since.elapsed() > NAMED_FOR) {
-            count += 1;
-            if site.nodes() < 3 {
-                add_node(run, site)?;
-                until_ready(site, 2).await?;
+        let needs_third = recovery == Commands::ForAll && names_third_replica(&problem);
+        third_advised_at = needs_third.then(|| third_advised_at.unwrap_or_else(Instant::now));
+        if cluster.replicas == 2 && third_advised_at.is_some_and(|since| since.elapsed() > NAMED_FOR) {
+            command_count += 1;
+            if cluster.nodes() < 3 {
+                add_node(run, cluster)?;
+                until_ready(cluster, 2).await?;
             }
-            alter_replicas(site, 3).await?;
+            alter_replicas(cluster, 3).await?;
         }
-        named = names_recover(&trouble).then(|| named.unwrap_or_else(Instant::now));
-        if named.take_if(|since| since.elapsed() > NAMED_FOR).is_some() {
-            answer = site.try_command(RECOVER).unwrap_or_else(|refusal| refusal);
-            if let Some(lost) = lost_in(&answer, commands) {
+        recover_advised_at = names_recover(&problem).then(|| recover_advised_at.unwrap_or_else(Instant::now));
+        if recover_advised_at.take_if(|since| since.elapsed() > NAMED_FOR).is_some() {
+            // Without `--lost`, the command only lists the affected partitions and the nodes to
+            // give up.
+            recover_output = cluster.try_command(RECOVER).unwrap_or_else(|refusal| refusal);
+            if let Some(lost) = lost_in(&recover_output, recovery) {
                 let line = format!("{RECOVER} --lost {lost}");
-                let ended = site.try_command(&line);
-                count += u64::from(ended.is_ok());
-                answer += &ended.unwrap_or_else(|refusal| refusal);
-                site.notes().fault(format!("corelog {line}: {answer}"));
+                let result = cluster.try_command(&line);
+                command_count += u64::from(result.is_ok());
+                recover_output += &result.unwrap_or_else(|refusal| refusal);
+                cluster.notes().fault(format!("corelog {line}: {recover_output}"));
             }
         }
         pause(LOOK_EVERY).await;
@@ -71,84 +77,94 @@ pub(crate) async fn heal(
 }
 
 /// Waits for `/ready` of one node and for nothing else, as an orchestrator does.
-pub(super) async fn until_ready(site: &mut Site, at: usize) -> Result<(), String> {
-    let since = Instant::now();
-    while !is_ready(site.members[at].setup()).await {
-        restart_refusing(site)?;
-        if since.elapsed() > HEALED_WITHIN {
-            let log = site.members[at].setup().log.display();
-            return Err(format!("a node does not get ready; see {log}"));
+pub(super) async fn until_ready(cluster: &mut Site, index: usize) -> Result<(), String> {
+    let started = Instant::now();
+    while !is_ready(cluster.members[index].setup()).await {
+        restart_refusing(cluster)?;
+        if started.elapsed() > HEALED_WITHIN {
+            let log = cluster.members[index].setup().log.display();
+            return Err(format!("a node was not ready in time; see {log}"));
         }
         pause(LOOK_EVERY / 6).await;
     }
     Ok(())
 }
 
-/// A node that refuses its harmed directory gets an empty one.
-fn restart_refusing(site: &mut Site) -> Result<(), String> {
-    for at in 0..site.nodes() {
-        let member = &mut site.members[at];
+/// Restarts each node that has refused its tampered data directory, with an empty directory.
+///
+/// # Errors
+/// If any other node has exited, or a node has panicked.
+fn restart_refusing/*>restart_exited_nodes*/(cluster: &mut Site) -> Result<(), String> {
+    for index in 0..cluster.nodes() {
+        let member = &mut cluster.members[index];
         if member.node.is_running() {
             continue;
         }
         let log = member.setup().log.clone();
-        let said = std::fs::read_to_string(&log).unwrap_or_default();
-        if !member.may_refuse || said.contains("panicked") {
-            let last = said.lines().last().unwrap_or_default();
-            return Err(format!("a node has ended; see {}: {last}", log.display()));
+        let log_text = std::fs::read_to_string(&log).unwrap_or_default();
+        if !member.may_refuse || log_text.contains("panicked") {
+            let last_line = log_text.lines().last().unwrap_or_default();
+            return Err(format!("a node has exited; see {}: {last_line}", log.display()));
         }
-        site.empty_directory(at)?;
-        site.start_all()?;
+        cluster.empty_directory(index)?;
+        cluster.start_all()?;
     }
     Ok(())
 }
 
-/// The error is the document of `cluster health`, or a sentence.
-async fn look(site: &Site) -> Result<(), Value> {
+/// Checks once that all nodes are ready, healthy and agree on the number of members, and that no
+/// partition is moving.
+///
+/// # Errors
+/// The JSON document of `cluster health`, or a JSON string that describes the problem.
+async fn look/*>check_health*/(cluster: &Site) -> Result<(), Value> {
     let mut unready = None;
-    for setup in site.setups() {
+    for setup in cluster.setups() {
         if !is_ready(setup).await {
+            // Continue with the other nodes: their health report may advise a command.
             unready = Some(format!("{} is not ready", setup.host));
             continue;
         }
         let address = setup.address();
-        let ended = site.corelog(["cluster", "health", "--format", "json", "-b", &address])?;
-        let health: Value = serde_json::from_slice(&ended.stdout)
-            .map_err(|_| String::from_utf8_lossy(&ended.stderr).into_owned())?;
+        let output = cluster.corelog(["cluster", "health", "--format", "json", "-b", &address])?;
+        let health: Value = serde_json::from_slice(&output.stdout)
+            .map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
         if health["healthy"] != true {
             return Err(health);
         }
-        if health["nodes"].as_array().map(Vec::len) != Some(site.nodes()) {
-            return Err(format!("{} knows other members: {health}", setup.host).into());
+        if health["nodes"].as_array().map(Vec::len) != Some(cluster.nodes()) {
+            return Err(format!("{} reports other members: {health}", setup.host).into());
         }
     }
     if let Some(unready) = unready {
         return Err(unready.into());
     }
-    let moves = site.try_command("cluster moves --format json")?;
+    let moves = cluster.try_command("cluster moves --format json")?;
     match moves.trim() {
         "[]" => Ok(()),
-        moves => Err(format!("partitions move: {moves}").into()),
+        moves => Err(format!("partitions are moving: {moves}").into()),
     }
 }
 
-fn names_recover(health: &Value) -> bool {
+/// Returns whether a health report advises `corelog cluster recover`.
+fn names_recover/*>advises_recover*/(health: &Value) -> bool {
     let mut problems = health["problems"].as_array().into_iter().flatten();
     problems.any(|problem| problem["command"] == format!("corelog {RECOVER}"))
 }
 
-/// One of two replicas has lost a file, and can't be rebuilt while the quorum needs it.
-fn names_third_replica(health: &Value) -> bool {
+/// Returns whether a health report advises a third replica. It does when one of two replicas has
+/// lost a file, and cannot be rebuilt because the quorum needs it.
+fn names_third_replica/*>advises_third_replica*/(health: &Value) -> bool {
     let problems = health["problems"].as_array().into_iter().flatten();
     let mut messages = problems.filter_map(|problem| problem["message"].as_str());
     messages.any(|message| message.contains("needs a third replica"))
 }
 
-/// The nodes that the listing of `cluster recover` advises to give up. None if the step doesn't permit that for
-/// all partitions that miss a node.
-fn lost_in(listing: &str, commands: Commands) -> Option<&str> {
+/// Returns the value for `--lost` that the output of `cluster recover` advises. Returns `None`
+/// without such advice, or unless `recovery` permits it for all partitions that miss a node.
+fn lost_in/*>advised_lost_nodes*/(listing: &str, recovery: Commands) -> Option<&str> {
     let mut missing = listing.lines().filter(|line| line.contains("; lost: "));
-    let is_permitted = commands == Commands::ForAll || missing.all(|l| l.starts_with(UNCHECKED));
+    let is_permitted = recovery == Commands::ForAll || missing.all(|l| l.starts_with(UNCHECKED));
     let (_, advice) = listing.rsplit_once("--lost ").filter(|_| is_permitted)?;
     advice.split_whitespace().next()
 }

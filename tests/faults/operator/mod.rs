@@ -1,12 +1,14 @@
-//! An operator of real processes. It uses the command line, signals and the file system, as a person does.
+//! A random operator of real processes. Like a person, it uses the command line, signals and the
+//! file system.
 //!
-//! It owns a cluster of one to five nodes, and their directories, configuration files and backups. It never destroys
-//! the last replica of a record in a topic whose history is checked. So every acknowledged record is owed to the end.
+//! It owns a cluster of one to five nodes, with their data directories, configuration files and
+//! backups. It never destroys the last replica of a record in a topic whose history is checked. So
+//! every acknowledged record must survive the whole run.
 
 mod healing;
 mod losses;
 mod replicas;
-mod site;
+mod site/*>operated_cluster*/;
 mod steps;
 
 pub(crate) use healing::{Commands, heal};

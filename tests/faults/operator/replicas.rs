@@ -1,4 +1,4 @@
-//! Each replica is read by itself, from the files of its stopped node. Clients only ever see the leader's.
+//! Reads each replica from the files of its stopped node, because clients see only the leader's.
 
 use std::fs;
 use std::path::Path;
@@ -12,42 +12,44 @@ use super::site::Site;
 use crate::Run;
 use crate::{Bench, Kind, Op, Seen, pause, remove, value_of};
 
-/// A follower counts as in sync a moment before it has the last records. So a short replica is read again.
-const TRIES: u32 = 3;
+/// How often the replicas are read while one of them ends early. A follower counts as in sync a
+/// moment before it has the last records.
+const TRIES/*>READ_ATTEMPTS_MAX*/: u32 = 3;
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
-struct Replica {
+/// One replica of a checked partition, with the records that `log salvage` found in its files.
+struct Replica/*>SalvagedReplica*/ {
     topic: Bench,
     partition: i32,
-    /// Behind the last offset, as the leader says.
-    end: i64,
-    /// Its node's id, and its folder in what `log salvage` writes.
-    node: String,
-    folder: String,
+    /// The offset after the last record, according to the leader.
+    end/*>end_offset*/: i64,
+    node/*>node_id*/: String,
+    /// The name of the replica's directory in the output of `log salvage`.
+    folder/*>dir_name*/: String,
     records: Vec<Seen>,
 }
 
-/// Stops a whole cluster that has no load, adds a whole read of each replica to the histories, and starts the cluster
-/// again. Gives the number of replicas.
+/// Stops a healthy cluster that has no load, adds a full read of each replica to the histories, and
+/// restarts the cluster. Returns the number of replicas.
 ///
 /// # Errors
-/// If a node doesn't stop or come back, or its files are corrupt.
-pub(crate) async fn read_each_replica(run: &mut Run, site: &mut Site) -> Result<u64, String> {
+/// If a node does not stop or restart, or its files are corrupt.
+pub(crate) async fn read_each_replica(run: &mut Run, cluster: &mut Site) -> Result<u64, String> {
     let mut replicas = Vec::new();
-    for tried in 0..TRIES {
-        pause(Duration::from_secs(2) * tried).await;
-        replicas = locate(site).await?;
-        let notes = site.notes();
-        for member in &mut site.members {
-            member.node.drain(&notes).await?;
+    for attempt in 0..TRIES {
+        pause(Duration::from_secs(2) * attempt).await;
+        replicas = locate(cluster).await?;
+        let history = cluster.notes();
+        for member in &mut cluster.members {
+            member.node.drain(&history).await?;
         }
-        for at in 0..site.nodes() {
-            salvage(site, at, &mut replicas)?;
+        for index in 0..cluster.nodes() {
+            salvage(cluster, index, &mut replicas)?;
         }
-        site.start_all()?;
-        heal(run, site, Commands::ForUnchecked).await?;
-        let end_of = |replica: &Replica| replica.records.last().map_or(0, |seen| seen.offset + 1);
-        if replicas.iter().all(|one| end_of(one) == one.end) {
+        cluster.start_all()?;
+        heal(run, cluster, Commands::ForUnchecked).await?;
+        let end_of = |replica: &Replica| replica.records.last().map_or(0, |record| record.offset + 1);
+        if replicas.iter().all(|replica| end_of(replica) == replica.end) {
             break;
         }
     }
@@ -56,24 +58,24 @@ pub(crate) async fn read_each_replica(run: &mut Run, site: &mut Site) -> Result<
     Ok(count)
 }
 
-/// All replicas of the checked topics, without their records.
-async fn locate(site: &Site) -> Result<Vec<Replica>, String> {
-    let failed = |e: corelog_client::Error| format!("look for the replicas: {e}");
-    let client = site.notes().client(Duration::from_secs(30)).await;
+/// Lists all replicas of the checked topics, with their end offsets but without records.
+async fn locate/*>list_replicas*/(cluster: &Site) -> Result<Vec<Replica>, String> {
+    let failed = |e: corelog_client::Error| format!("list the replicas: {e}");
+    let client = cluster.notes().client(Duration::from_secs(30)).await;
     let client = client.map_err(failed)?;
     let topics = client.topics(TopicFilter::All).await.map_err(failed)?;
     let mut replicas = Vec::new();
-    for bench in &site.topics {
-        let topic = topics.get(&bench.topic);
-        let topic = topic.ok_or_else(|| format!("topic {} is gone", bench.topic))?;
-        for (partition, placed) in &topic.partitions {
-            let asked = vec![(bench.partition(partition.0), OffsetAt::Latest)];
+    for checked in &cluster.topics {
+        let topic = topics.get(&checked.topic);
+        let topic = topic.ok_or_else(|| format!("topic {} is gone", checked.topic))?;
+        for (partition, metadata) in &topic.partitions {
+            let request = vec![(checked.partition(partition.0), OffsetAt::Latest)];
             let mut end = 0;
-            for (_, found) in client.list_offsets(asked, Isolation::Uncommitted).await {
-                end = found.map_err(failed)?.offset.unwrap_or_default().0;
+            for (_, result) in client.list_offsets(request, Isolation::Uncommitted).await {
+                end = result.map_err(failed)?.offset.unwrap_or_default().0;
             }
-            replicas.extend(placed.replicas.iter().map(|node| Replica {
-                topic: bench.clone(),
+            replicas.extend(metadata.replicas.iter().map(|node| Replica {
+                topic: checked.clone(),
                 partition: partition.0,
                 end,
                 node: node.to_string(),
@@ -85,46 +87,48 @@ async fn locate(site: &Site) -> Result<Vec<Replica>, String> {
     Ok(replicas)
 }
 
-/// Reads the replicas of one stopped node.
-fn salvage(site: &Site, at: usize, replicas: &mut [Replica]) -> Result<(), String> {
-    let data = &site.members[at].setup().data;
-    let id = site.members[at].id()?;
-    let out = data.with_extension("salvaged");
-    remove(&out)?;
-    let ended = site.corelog([Path::new("log"), Path::new("salvage"), data, &out])?;
-    if !ended.status.success() {
-        let said = [ended.stdout, ended.stderr].concat();
-        let said = String::from_utf8_lossy(&said);
-        return Err(format!("log salvage {}: {said}", data.display()));
+/// Runs `log salvage` on the stopped member at `index`, and fills in the records of its replicas.
+fn salvage/*>salvage_node*/(cluster: &Site, index: usize, replicas: &mut [Replica]) -> Result<(), String> {
+    let data_dir = &cluster.members[index].setup().data;
+    let id = cluster.members[index].id()?;
+    let salvage_dir = data_dir.with_extension("salvaged");
+    remove(&salvage_dir)?;
+    let output = cluster.corelog([Path::new("log"), Path::new("salvage"), data_dir, &salvage_dir])?;
+    if !output.status.success() {
+        let message = [output.stdout, output.stderr].concat();
+        let message = String::from_utf8_lossy(&message);
+        return Err(format!("log salvage {}: {message}", data_dir.display()));
     }
     for replica in replicas.iter_mut().filter(|replica| replica.node == id) {
-        let folder = out.join(&replica.folder);
-        let read = read_segments(&folder);
-        replica.records = read.map_err(|e| format!("read {}: {e}", folder.display()))?;
+        let dir = salvage_dir.join(&replica.folder);
+        let read = read_segments(&dir);
+        replica.records = read.map_err(|e| format!("read {}: {e}", dir.display()))?;
     }
-    remove(&out)
+    remove(&salvage_dir)
 }
 
-fn read_segments(folder: &Path) -> Result<Vec<Seen>, Box<dyn std::error::Error>> {
-    // A replica without records has no folder.
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+/// Reads the records of all segment files in `dir`, in offset order.
+fn read_segments(dir: &Path) -> Result<Vec<Seen>, Box<dyn std::error::Error>> {
+    // A replica without records has no directory.
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut segments: Vec<_> = entries.map(|entry| entry.path()).collect();
     segments.sort();
-    let mut seen = Vec::new();
+    let mut salvaged = Vec::new();
     for segment in segments {
         for batch in batches(&fs::read(segment)?) {
             for record in records(batch?.1, DECOMPRESSED_BYTES_MAX)?.iter() {
                 let record = record?;
-                seen.push(Seen {
+                salvaged.push(Seen {
                     offset: record.offset.0,
                     value: record.value.and_then(value_of),
                 });
             }
         }
     }
-    Ok(seen)
+    Ok(salvaged)
 }
 
+/// Adds the replica's records to its topic's history, as a full read by a new consumer.
 fn add_to_history(replica: Replica) {
     let Replica {
         topic,

@@ -1,4 +1,4 @@
-//! The machines of a cluster, its topics, and the command line that leads to them.
+//! The cluster that the operator works on: its machines, its topics, and commands against it.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -15,43 +15,54 @@ use crate::metrics::is_ready;
 use crate::{Bench, Run, Setup, bytes_of, pause, remove};
 
 pub(super) const NODES_MAX: u8 = 5;
-/// A topic with one replica per partition. Its records are not owed: retention and lost disks take them.
-pub(super) const UNCHECKED: &str = "unchecked";
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(300);
-/// A command is repeated for so long: a node that has just started may not count as reached yet.
-const ACCEPTED_WITHIN: Duration = Duration::from_secs(120);
+/// A topic with one replica per partition and no history. Retention and lost disks may destroy its
+/// records.
+pub(super) const UNCHECKED/*>UNCHECKED_TOPIC*/: &str = "unchecked";
+pub(super) const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(300);
+/// How long a failing command is retried. A node that has just started may not count as reachable
+/// yet.
+const ACCEPTED_WITHIN/*>COMMAND_RETRY_TIMEOUT*/: Duration = Duration::from_secs(120);
+/// The time limit for one run of a command, as an argument of `timeout`.
 const COMMAND_SECONDS_MAX: &str = "60";
-const PARTITIONS: i32 = 3;
+const PARTITIONS/*>PARTITIONS_PER_TOPIC*/: i32 = 3;
 
-/// What the section `broker` of a node's configuration file says.
+/// The retention or cleanup policy in the `broker` section of a node's configuration file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum File {
+pub(super) enum File/*>ConfigFile*/ {
     KeepsForever,
     KeepsForAMonth,
+    /// Sets neither a retention nor a cleanup policy.
     Empty,
-    /// Mistakes. The cluster must not follow them.
+    /// A mistaken retention of one second, which the cluster must not apply.
     KeepsForASecond,
+    /// A mistaken `compact` policy, which the cluster must not apply.
     Compacts,
 }
 
-pub(super) struct Member {
+/// A member of the operator's cluster, with its configuration file.
+pub(super) struct Member/*>OperatedNode*/ {
     pub(super) node: Node,
-    pub(super) file: File,
-    /// Its directory was harmed, so it may refuse to start. The operator then empties the directory.
-    pub(super) may_refuse: bool,
+    pub(super) file/*>config*/: File,
+    /// Whether the node may refuse to start because a step has tampered with its data directory.
+    /// The operator then empties the directory.
+    pub(super) may_refuse/*>may_refuse_start*/: bool,
 }
 
-pub(crate) struct Site {
+/// The cluster that the random operator works on.
+pub(crate) struct Site/*>OperatedCluster*/ {
     pub(super) members: Vec<Member>,
-    /// The topics whose histories are checked. The first one also notes what the operator does.
+    /// The topics whose histories are checked. The first history also records the operator's
+    /// actions.
     pub(crate) topics: Vec<Bench>,
-    /// Of each checked topic, once its moves have ended.
-    pub(super) replicas: usize,
+    /// The number of replicas of each checked topic, once its reassignments have finished.
+    pub(super) replicas/*>replication_factor*/: usize,
+    /// The setup from which each new node's setup is derived.
     template: Setup,
 }
 
 impl File {
-    fn text(self) -> &'static str {
+    /// Returns the setting as a line of TOML.
+    fn text/*>toml_line*/(self) -> &'static str {
         match self {
             Self::KeepsForever => "\"log.retention.ms\" = -1",
             Self::KeepsForAMonth => "\"log.retention.ms\" = 2592000000",
@@ -67,65 +78,66 @@ impl Member {
         &self.node.setup
     }
 
-    /// Where a copy of its directory is, if somebody has made one.
-    pub(super) fn backup(&self) -> PathBuf {
+    /// Returns the path of the node's backup, which exists only if a step has made one.
+    pub(super) fn backup/*>backup_dir*/(&self) -> PathBuf {
         self.setup().data.with_extension("backup")
     }
 
-    /// The node reads it at its next start.
-    pub(super) fn write_file(&mut self, file: File) -> Result<(), String> {
-        self.file = file;
+    /// Writes the configuration file, which the node reads at its next start.
+    pub(super) fn write_file/*>write_config*/(&mut self, config: File) -> Result<(), String> {
+        self.file = config;
         let path = self.setup().data.with_extension("toml");
-        let often = "\"log.retention.check.interval.ms\" = 1000";
-        let text = format!("[broker]\n{often}\n{}\n", file.text());
+        let check_interval = "\"log.retention.check.interval.ms\" = 1000";
+        let text = format!("[broker]\n{check_interval}\n{}\n", config.text());
         fs::write(&path, text).map_err(|e| format!("{}: {e}", path.display()))
     }
 
-    /// The id that its directory names.
-    pub(super) fn id(&self) -> Result<String, String> {
+    /// Reads the node id from `node.json` in the data directory.
+    pub(super) fn id/*>read_node_id*/(&self) -> Result<String, String> {
         let path = self.setup().data.join("node.json");
         let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
         let stored: Value = serde_json::from_str(&text).map_err(|e| format!("{text}: {e}"))?;
         Ok(stored["node_id"].to_string())
     }
 
-    /// By SIGTERM if it serves. A process that is still starting is killed.
-    pub(super) async fn stop(&mut self, notes: &Bench) -> Result<(), String> {
+    /// Stops the node with SIGTERM if it is ready, and kills it if it is still starting.
+    pub(super) async fn stop(&mut self, history: &Bench) -> Result<(), String> {
         if is_ready(self.setup()).await && self.node.is_running() {
-            return self.node.drain(notes).await;
+            return self.node.drain(history).await;
         }
-        self.node.kill(notes);
+        self.node.kill(history);
         Ok(())
     }
 }
 
 impl Site {
     /// Starts the nodes that form a cluster. It has no topics yet.
-    pub(crate) fn form(run: &mut Run, nodes: u8) -> Result<Self, String> {
+    pub(crate) fn form(run: &mut Run, node_count: u8) -> Result<Self, String> {
         let mut template = run.setup()?;
-        let made = fs::create_dir_all(&template.data);
-        made.map_err(|e| format!("{}: {e}", template.data.display()))?;
+        let created = fs::create_dir_all(&template.data);
+        created.map_err(|e| format!("{}: {e}", template.data.display()))?;
         template.settings = vec![
             ("log.journal_file_bytes", "1MiB".to_owned()),
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ];
-        let mut site = Self {
+        let mut cluster = Self {
             members: Vec::new(),
             topics: Vec::new(),
-            replicas: nodes.into(),
+            replicas: node_count.into(),
             template,
         };
-        for _ in 0..nodes {
-            site.add_machine(run, File::KeepsForever)?;
+        for _ in 0..node_count {
+            cluster.add_machine(run, File::KeepsForever)?;
         }
-        let names: Vec<String> = site.setups().map(Setup::name).collect();
-        for member in &mut site.members {
+        let names: Vec<String> = cluster.setups().map(Setup::name).collect();
+        for member in &mut cluster.members {
             member.node.setup.join = Some(names.join(","));
         }
-        site.start_all()?;
-        Ok(site)
+        cluster.start_all()?;
+        Ok(cluster)
     }
 
+    /// Creates the first checked topic and the unchecked topic.
     pub(crate) async fn create_topics(&mut self, run: &mut Run) -> Result<(), String> {
         self.create_checked(run, "").await?;
         let create = format!("topic create {UNCHECKED} --partitions {PARTITIONS} --replicas 1");
@@ -133,27 +145,29 @@ impl Site {
         Ok(())
     }
 
-    /// A topic with a history. Its segments are short, so that there are files to delete.
-    pub(super) async fn create_checked(&mut self, run: &mut Run, more: &str) -> Result<(), String> {
-        let ports = (1..=NODES_MAX).map(|n| format!("{}:{}", Cluster::host(run, n), run.plan.port));
-        let bench = run.bench_of(ports.collect(), PARTITIONS)?;
-        let name = bench.topic.clone();
+    /// Creates a topic with a history. Its segments roll quickly, so that there are files to
+    /// delete.
+    pub(super) async fn create_checked/*>create_checked_topic*/(&mut self, run: &mut Run, extra_flags: &str) -> Result<(), String> {
+        let addresses = (1..=NODES_MAX).map(|n| format!("{}:{}", Cluster::host(run, n), run.plan.port));
+        let topic = run.bench_of(addresses.collect(), PARTITIONS)?;
+        let name = topic.topic.clone();
         let replicas = self.replicas;
-        self.topics.push(bench);
+        self.topics.push(topic);
         let create = format!("topic create {name} --partitions {PARTITIONS} --replicas {replicas}");
-        let create = format!("{create} --if-not-exists -c segment.ms=3000 {more}");
+        let create = format!("{create} --if-not-exists -c segment.ms=3000 {extra_flags}");
         self.command(&create).await.map(drop)
     }
 
-    /// The name of the unchecked topic's folder.
-    pub(super) fn unchecked_id(&self) -> Result<String, String> {
-        let listed = self.try_command(&format!("topic list {UNCHECKED} --format json"))?;
-        let topics: Value = serde_json::from_str(&listed).map_err(|e| format!("{listed}: {e}"))?;
+    /// Returns the id of the unchecked topic, which is also the name of its directory.
+    pub(super) fn unchecked_id/*>unchecked_topic_id*/(&self) -> Result<String, String> {
+        let listing = self.try_command(&format!("topic list {UNCHECKED} --format json"))?;
+        let topics: Value = serde_json::from_str(&listing).map_err(|e| format!("{listing}: {e}"))?;
         let id = topics[0]["id"].as_str().map(str::to_owned);
         id.ok_or_else(|| format!("topic {UNCHECKED} is gone"))
     }
 
-    /// Each partition of the unchecked topic takes a record: it is served, whatever it has lost.
+    /// Writes a record to each partition of the unchecked topic. The topic must be available even
+    /// if it has lost records.
     pub(crate) async fn write_unchecked(&self) -> Result<(), String> {
         let failed = |e: corelog_client::Error| format!("write to {UNCHECKED}: {e}");
         let client = self.notes().client(Duration::from_secs(30)).await;
@@ -166,13 +180,13 @@ impl Site {
                 value: Some(bytes_of(0)),
                 ..NewRecord::default()
             };
-            let sent = producer.send(record).await.map_err(failed)?;
-            sent.await.map_err(failed)?;
+            let delivery = producer.send(record).await.map_err(failed)?;
+            delivery.await.map_err(failed)?;
         }
         Ok(())
     }
 
-    /// A machine with an empty directory, at a free address. Its node is the last one, and doesn't run yet.
+    /// Appends a member with an empty data directory and a free address, without starting it.
     pub(super) fn add_machine(&mut self, run: &mut Run, file: File) -> Result<(), String> {
         let is_free = |n: &u8| self.setups().all(|s| s.host != Cluster::host(run, *n));
         let number = (1..=NODES_MAX).find(is_free).ok_or("no address is free")?;
@@ -196,13 +210,14 @@ impl Site {
         Ok(())
     }
 
-    /// Kills a node, and gives it an empty directory. It will call all other members.
-    pub(super) fn empty_directory(&mut self, at: usize) -> Result<(), String> {
-        let notes = self.notes();
+    /// Kills a node, and removes its data directory and its backup. Its next start names all
+    /// members in `--join`.
+    pub(super) fn empty_directory/*>wipe_node*/(&mut self, index: usize) -> Result<(), String> {
+        let history = self.notes();
         let names: Vec<String> = self.setups().map(Setup::name).collect();
-        let member = &mut self.members[at];
-        member.node.kill(&notes);
-        notes.fault(format!("empty the directory of {}", member.setup().host));
+        let member = &mut self.members[index];
+        member.node.kill(&history);
+        history.fault(format!("empty the directory of {}", member.setup().host));
         member.node.setup.join = Some(names.join(","));
         member.may_refuse = false;
         remove(&member.backup())?;
@@ -213,11 +228,12 @@ impl Site {
         self.members.iter().map(Member::setup)
     }
 
-    pub(crate) fn nodes(&self) -> usize {
+    pub(crate) fn nodes/*>node_count*/(&self) -> usize {
         self.members.len()
     }
 
-    pub(crate) fn notes(&self) -> Bench {
+    /// Returns the first checked topic, whose history records the operator's actions.
+    pub(crate) fn notes/*>operator_history*/(&self) -> Bench {
         self.topics[0].clone()
     }
 
@@ -226,8 +242,8 @@ impl Site {
         self.members.iter_mut().try_for_each(|m| m.node.start())
     }
 
-    /// Runs `corelog` once, and ends it if it hangs.
-    pub(super) fn corelog<S: AsRef<OsStr>>(
+    /// Runs `corelog` once, with a time limit.
+    pub(super) fn corelog/*>run_corelog*/<S: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = S>,
     ) -> Result<Output, String> {
@@ -237,27 +253,28 @@ impl Site {
         output.map_err(|e| format!("run corelog: {e}"))
     }
 
-    /// Runs a command against the cluster once. Its arguments have no spaces.
+    /// Runs a command against the cluster once, and returns its standard output. `line` is split at
+    /// whitespace.
     pub(super) fn try_command(&self, line: &str) -> Result<String, String> {
         let addresses: Vec<String> = self.setups().map(Setup::address).collect();
         let addresses = addresses.join(",");
-        let ended = self.corelog(line.split_whitespace().chain(["-b", &addresses]))?;
-        let said = String::from_utf8_lossy(&ended.stdout).into_owned();
-        if ended.status.success() {
-            return Ok(said);
+        let output = self.corelog(line.split_whitespace().chain(["-b", &addresses]))?;
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        if output.status.success() {
+            return Ok(stdout);
         }
-        let error = String::from_utf8_lossy(&ended.stderr);
-        Err(format!("corelog {line}: {}: {said}{error}", ended.status))
+        let error = String::from_utf8_lossy(&output.stderr);
+        Err(format!("corelog {line}: {}: {stdout}{error}", output.status))
     }
 
-    /// Repeats a command until it succeeds.
-    pub(super) async fn command(&self, line: &str) -> Result<String, String> {
+    /// Records a command in the history, and retries it until it succeeds or the time is up.
+    pub(super) async fn command/*>run_until_success*/(&self, line: &str) -> Result<String, String> {
         self.notes().fault(format!("corelog {line}"));
-        let since = Instant::now();
+        let started = Instant::now();
         loop {
             match self.try_command(line) {
-                Err(_) if since.elapsed() < ACCEPTED_WITHIN => pause(LOOK_EVERY).await,
-                ended => return ended,
+                Err(_) if started.elapsed() < ACCEPTED_WITHIN => pause(LOOK_EVERY).await,
+                result => return result,
             }
         }
     }
