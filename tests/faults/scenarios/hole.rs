@@ -13,7 +13,7 @@ use std::path::Path;
 use crate::frames::{Frame, frames};
 use crate::image::{Image, RECORDS_FEW};
 use crate::judge::{Verdict, judge};
-use crate::{Name, Run};
+use crate::{AnomalyKind, Run};
 
 const HEADER_BYTES: usize = 128;
 
@@ -52,7 +52,7 @@ pub async fn hole(run: &mut Run) -> Result<(), String> {
         let verdict = judge(&image, &what, &mut run.outcome.anomalies).await;
         if part == "metadata" && verdict != Verdict::NotStarted {
             let what = format!("served without its metadata: {verdict}");
-            run.outcome.anomalies.add(Name::LostWrite, || what);
+            run.outcome.anomalies.add(AnomalyKind::LostWrite, || what);
         }
         *verdicts.entry((part, verdict)).or_default() += 1;
         run.round(|| format!("{what}: {verdict}"));
@@ -64,7 +64,7 @@ pub async fn hole(run: &mut Run) -> Result<(), String> {
         let what = "no hole was refused and read around";
         run.outcome
             .anomalies
-            .add(Name::Unavailable, || what.to_owned());
+            .add(AnomalyKind::Unavailable, || what.to_owned());
     }
     for ((part, verdict), count) in verdicts {
         run.note(part, format!("{verdict} {count}"));

@@ -130,7 +130,7 @@ async fn round(
         }
     }
     let setups: Vec<_> = cluster.nodes.iter().map(|node| &node.setup).collect();
-    add_stream(run, (bench, &mut load), &setups).await?;
+    add_stream(run, bench, &mut load, &setups).await?;
     pause(run.between(Duration::ZERO, UNDER_LOAD_MAX)).await;
     harm(run, cluster, bench).await?;
     let since = Instant::now();

@@ -3,7 +3,7 @@
 //! `BINARY` is a debug build: no other has them. The environment of its
 //! processes wakes one bug at a time.
 
-use crate::{Name, Run};
+use crate::{AnomalyKind, Run};
 
 /// One bug, and the scenario that must see it.
 struct Case {
@@ -11,7 +11,7 @@ struct Case {
     scenario: &'static str,
     rounds: u64,
     /// One of these must be found.
-    seen: &'static [Name],
+    seen: &'static [AnomalyKind],
 }
 
 const CASES: [Case; 2] = [
@@ -19,13 +19,13 @@ const CASES: [Case; 2] = [
         bug: "AcknowledgesEarly",
         scenario: "power",
         rounds: 10,
-        seen: &[Name::LostWrite, Name::Unseen, Name::InconsistentOffsets],
+        seen: &[AnomalyKind::LostWrite, AnomalyKind::Unseen, AnomalyKind::InconsistentOffsets],
     },
     Case {
         bug: "IgnoresChecksums",
         scenario: "bit-flip",
         rounds: 60,
-        seen: &[Name::Altered],
+        seen: &[AnomalyKind::Altered],
     },
 ];
 

@@ -155,7 +155,7 @@ impl Epoch {
         let load = bench.start(&STYLES, 1, run.random.next_u64()).await;
         let failed = |what: String| (what, bench.clone());
         let mut load = load.map_err(|e| failed(format!("start the load: {e}")))?;
-        let added = add_stream(run, (&bench, &mut load), &[&self.setup]).await;
+        let added = add_stream(run, &bench, &mut load, &[&self.setup]).await;
         added.map_err(failed)?;
         pause(run.between(Duration::ZERO, UNDER_LOAD_MAX)).await;
         self.stage = self.cut(run, tally, stages).map_err(failed)?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::frames::{Frame, frames};
 use crate::image::{Image, Records, small_files};
-use crate::{Name, Run, Style, pause};
+use crate::{AnomalyKind, Run, Style, pause};
 
 const TRIES_MAX: u32 = 50;
 
@@ -125,7 +125,7 @@ async fn check(
 ) -> Result<bool, String> {
     let findings = image.verify()?;
     if findings.count > 0 {
-        run.outcome.anomalies.add(Name::Unavailable, || {
+        run.outcome.anomalies.add(AnomalyKind::Unavailable, || {
             format!("{what}: a torn tail is called damage: {}", findings.text)
         });
     }
@@ -142,14 +142,14 @@ async fn check(
         let first = first.len();
         let again = again.len();
         let what = || format!("{what}: {first} records, and {again} after another start");
-        anomalies.add(Name::InconsistentOffsets, what);
+        anomalies.add(AnomalyKind::InconsistentOffsets, what);
     }
     let whole = first == image.records;
     if !whole && first != *flushed {
         let found = first.len();
         let owed = flushed.len();
         let what = || format!("{what}: {found} records are served, {owed} were flushed");
-        anomalies.add(Name::LostWrite, what);
+        anomalies.add(AnomalyKind::LostWrite, what);
     }
     Ok(whole)
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use corelog_faults::{
-    Name, Outcome, Plan, Run, STYLES, binary, free_ports, pause, remove, scenarios,
+    AnomalyKind, Outcome, Plan, Run, STYLES, binary, free_ports, pause, remove, scenarios,
 };
 
 fn run(name: &str, rounds: u64) -> Run {
@@ -230,7 +230,7 @@ async fn what_a_disk_forgets_is_missed() {
     bench.read_whole().await.unwrap();
     broker.kill();
     let found = bench.history().findings().0.clone();
-    let seen = [Name::LostWrite, Name::Unseen, Name::InconsistentOffsets];
+    let seen = [AnomalyKind::LostWrite, AnomalyKind::Unseen, AnomalyKind::InconsistentOffsets];
     assert!(seen.iter().any(|name| found.count(*name) > 0), "{found}");
     remove(&run.plan.dir).unwrap();
 }
