@@ -5,33 +5,36 @@ use corelog_base::{LeaderEpoch, Offset, Random, Term, TimestampMs};
 use corelog_history::Value;
 use corelog_record::{BatchBuilder, Codec, ProducerState};
 
-/// How much there is in random batches.
+/// The distribution of record sizes in a random batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Size {
-    /// Mostly little.
+pub(crate) enum Size/*>RecordSizes*/ {
+    /// Mostly a few hundred bytes, with an occasional large record.
     Mixed,
+    /// Uniformly distributed up to 60 kB.
     Large,
 }
 
-/// A stamped batch of one to three records with bytes that nothing else has.
+/// Builds a batch of one to three random records, stamped with its base offset and leader epoch.
+/// Returns the batch and its record count.
 pub(crate) fn random_batch(
     random: &mut Random,
-    size: Size,
-    base: Offset,
+    sizes: Size,
+    base_offset: Offset,
     term: Term,
     now: TimestampMs,
 ) -> (Bytes, i64) {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.stamp(base, LeaderEpoch::of(term));
+    builder.stamp(base_offset, LeaderEpoch::of(term));
     let count = 1 + random.below(3);
     for _ in 0..count {
-        let bytes = match random.below(100) {
-            _ if size == Size::Large => random.below(60_000),
+        let extra_bytes = match random.below(100) {
+            _ if sizes == Size::Large => random.below(60_000),
             0 => random.below(60_000),
             1..=10 => random.below(9_000),
             _ => random.below(400),
         };
-        let mut value = vec![0; bytes as usize + 8];
+        // At least eight random bytes make each value unique.
+        let mut value = vec![0; extra_bytes as usize + 8];
         random.fill(&mut value);
         let time = TimestampMs(now.0 - random.below(3000) as i64);
         builder
@@ -42,32 +45,33 @@ pub(crate) fn random_batch(
     (bytes.freeze(), count as i64)
 }
 
-/// Who sends a batch, and to where.
-pub(crate) struct Kind {
+/// The producer fields and the record format of a batch that [`value_batch`] builds.
+pub(crate) struct Kind/*>BatchOptions*/ {
     pub producer: ProducerState,
     pub is_transactional: bool,
-    /// For a partition that is compacted.
+    /// Whether the records have keys, as a compacted topic requires.
     pub has_keys: bool,
 }
 
-/// A batch as a client sends it: each record's value is one [`Value`].
+/// Builds a batch as a client sends it. Each record holds one [`Value`], followed by
+/// `padding_bytes` zeros.
 pub(crate) fn value_batch(
     values: &[Value],
-    kind: &Kind,
+    options: &Kind,
     now: TimestampMs,
-    padding: usize,
+    padding_bytes: usize,
 ) -> BytesMut {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.producer(kind.producer);
-    if kind.is_transactional {
+    builder.producer(options.producer);
+    if options.is_transactional {
         builder.transactional();
     }
     for value in values {
         let key = value.record_key().to_le_bytes();
         let mut bytes = value.0.to_le_bytes().to_vec();
-        bytes.resize(8 + padding, 0);
+        bytes.resize(size_of::<Value>() + padding_bytes, 0);
         builder
-            .push(now, kind.has_keys.then_some(&key[..]), Some(&bytes), &[])
+            .push(now, options.has_keys.then_some(&key[..]), Some(&bytes), &[])
             .expect("a record fits");
     }
     builder.finish()

@@ -1,7 +1,8 @@
-//! Workloads: what the simulator puts a log and whole nodes through, and what must hold of them.
-//! Each is a function of a seed; [`seeds`] runs many.
+//! Workloads for the simulator: operations and faults for a log or for entire nodes, with the
+//! properties that must hold. Each workload is a function of a seed, and [`seeds`] runs many seeds.
 //!
-//! Nothing here is used by a broker, and nothing here knows how the simulator does what it does.
+//! The broker uses nothing in this crate, and this crate doesn't depend on the simulator's
+//! internals.
 
 mod batch;
 mod bulk_counts;

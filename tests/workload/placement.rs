@@ -1,4 +1,5 @@
-//! The small sizes of all workloads, and which journals are whose where logs run without a node.
+//! Small log options for all workloads, and the assignment of journals to cores for logs that run
+//! without a node.
 
 use std::io;
 use std::path::Path;
@@ -14,8 +15,9 @@ use corelog_rt::Runtime;
 
 pub(crate) use corelog_simkafka::DIR;
 
-/// All so small that a short run fills journals, caches and budgets, and goes around the journal.
-pub(crate) fn small_options() -> Options {
+/// Returns log options so small that a short run fills the journals, caches and budgets, and causes
+/// bulk writes.
+pub(crate) fn small_options/*>small_log_options*/() -> Options {
     Options {
         dir: DIR.into(),
         journal: JournalOptions {
@@ -43,6 +45,7 @@ pub(crate) fn small_options() -> Options {
     }
 }
 
+/// Draws a durability, which is `disk` in half of the cases.
 pub(crate) fn random_durability(random: &mut Random) -> Durability {
     match random.below(4) {
         0 => Durability::Written,
@@ -51,15 +54,19 @@ pub(crate) fn random_durability(random: &mut Random) -> Durability {
     }
 }
 
-/// By core.
+/// The assignment of journals to cores, which is stored in the data directory.
 #[derive(Clone, Default)]
-pub(crate) struct Placement {
+pub(crate) struct Placement/*>JournalPlacement*/ {
+    /// A counter that grows whenever the number of cores changes.
     epoch: u32,
+    /// The journal of each core.
     journals: Vec<JournalId>,
-    moved: bool,
+    /// Whether this placement differs from the stored one.
+    moved/*>is_new*/: bool,
 }
 
 impl Placement {
+    /// Encodes the epoch and then the journal ids, each as a little-endian `u64`.
     fn encode(&self) -> Vec<u8> {
         let mut bytes = u64::from(self.epoch).to_le_bytes().to_vec();
         for journal in &self.journals {
@@ -68,11 +75,12 @@ impl Placement {
         bytes
     }
 
+    /// Decodes the output of [`Self::encode`]. Panics on a partial file.
     fn decode(bytes: &[u8]) -> Self {
         let (words, rest) = bytes.as_chunks::<8>();
         assert!(
             rest.is_empty() && !words.is_empty(),
-            "a small file is whole"
+            "the placement file is truncated"
         );
         let mut words = words.iter().map(|word| u64::from_le_bytes(*word));
         Self {
@@ -82,6 +90,7 @@ impl Placement {
         }
     }
 
+    /// Reads the stored placement. Returns an empty one if there is no file.
     async fn read(rt: &Runtime) -> io::Result<Self> {
         match rt.read_small(&Path::new(DIR).join("placement")).await {
             Ok(bytes) => Ok(Self::decode(&bytes)),
@@ -90,27 +99,29 @@ impl Placement {
         }
     }
 
-    /// The same journals for the same number of cores, else fresh ones.
-    fn for_cores(self, rt: &Runtime, cores: u16) -> Self {
-        if self.journals.len() == usize::from(cores) {
+    /// Returns this placement if it has `core_count` journals, and otherwise one with new journals
+    /// and the next epoch.
+    fn for_cores(self, rt: &Runtime, core_count: u16) -> Self {
+        if self.journals.len() == usize::from(core_count) {
             return self;
         }
         Self {
             epoch: self.epoch + 1,
-            journals: (0..cores).map(|_| JournalId(rt.random())).collect(),
+            journals: (0..core_count).map(|_| JournalId(rt.random())).collect(),
             moved: true,
         }
     }
 
-    /// Each core's part of what the scan found.
-    pub(crate) fn share_out(&self, scan: Scan) -> Vec<Share> {
-        let cores = self.journals.len() as u16;
+    /// Splits the scanned groups into one share per core.
+    pub(crate) fn share_out/*>distribute*/(&self, scan: Scan) -> Vec<Share> {
+        let core_count = self.journals.len() as u16;
         scan.share_out(&self.journals, self.epoch, |group| {
-            owner(group.group, cores)
+            owner(group.group, core_count)
         })
     }
 
-    /// Once every core's log is open.
+    /// Stores a new placement, and retires the journals of the old one. Call it after every core's
+    /// log is open.
     pub(crate) async fn commit(&self, rt: &Runtime) -> Result<(), Failed> {
         if self.moved {
             let path = Path::new(DIR).join("placement");
@@ -121,13 +132,13 @@ impl Placement {
     }
 }
 
-pub(crate) fn owner(group: GroupId, cores: u16) -> CoreId {
-    core_of(group, cores)
+pub(crate) fn owner/*>owning_core*/(group: GroupId, core_count: u16) -> CoreId {
+    core_of(group, core_count)
 }
 
-/// Why a node did not start; only a disk with faults may give one.
+/// The reason why a node's logs did not open. Only a faulty disk may cause one.
 #[derive(Debug)]
-pub(crate) enum Failed {
+pub(crate) enum Failed/*>BootError*/ {
     Log(Error),
     Io(io::Error),
 }
@@ -153,15 +164,16 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// Makes the data directory, reads the placement that was committed, and scans its journals.
-pub(crate) async fn find(rt: &Runtime, cores: u16) -> Result<(Placement, Scan), Failed> {
+/// Creates the data directory, and scans the journals of the stored placement. Returns the
+/// placement for `core_count` cores, and the scan.
+pub(crate) async fn find/*>scan_data_dir*/(rt: &Runtime, core_count: u16) -> Result<(Placement, Scan), Failed> {
     let dir = Path::new(DIR);
     rt.create_dir_all(dir).await?;
     rt.sync_dir(Path::new("/")).await?;
-    let old = Placement::read(rt).await?;
-    // A kill may have come between its rename and the flush of the folder.
+    let stored = Placement::read(rt).await?;
+    // A kill may have come between the rename of the placement file and the flush of its directory.
     rt.sync_dir(dir).await?;
-    retire(rt, dir, &old.journals).await?;
-    let found = scan(rt, dir, &old.journals).await?;
-    Ok((old.for_cores(rt, cores), found))
+    retire(rt, dir, &stored.journals).await?;
+    let scanned = scan(rt, dir, &stored.journals).await?;
+    Ok((stored.for_cores(rt, core_count), scanned))
 }

@@ -1,7 +1,8 @@
-//! A node that is away while the others trim and compact their logs.
+//! The workload `absence`: one node is down while the others trim and compact their logs.
 //!
-//! Property: the others free their room at once. The node becomes whole again and leads. It gives all that was not trimmed, and knows a repeated batch of which
-//! it never had the records.
+//! Property: the other nodes free their disk space without waiting for the absent node. After its
+//! return, that node catches up and becomes the leader. It serves every record that was not
+//! trimmed, and recognizes a resent batch even if it never had the batch's records.
 
 use std::time::Duration;
 
@@ -20,35 +21,42 @@ use super::node::{Handle, Node};
 use super::run::{Cluster, HEALED_WITHIN, Setting};
 use crate::batch::{Kind, value_batch};
 
-const NODES: usize = 3;
-/// Far more than the simulated disk has of its own: less than a fifth of the whole is free.
+const NODES/*>NODE_COUNT*/: usize = 3;
+/// The disk space that other programs use. It far exceeds the simulated disk's own capacity, so
+/// less than a fifth of the file system is free.
 const FOREIGN_BYTES: u64 = 1 << 44;
+/// The topics' `segment.ms`.
 const SEGMENT_MS: u64 = 300;
-/// A leader looks once a second whether a segment is old. So each round of batches comes into segments of its own.
-const ROUND_EVERY: Duration = Duration::from_secs(2);
-const RECORDS: u64 = 12;
-/// Until upkeep has looked at every partition, and the log has done what it was told.
-const UPKEEP: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The pause between two rounds of batches. A leader checks the age of a segment once per second,
+/// so each round goes into new segments.
+const ROUND_EVERY/*>ROUND_INTERVAL*/: Duration = Duration::from_secs(2);
+const RECORDS/*>RECORDS_PER_BATCH*/: u64 = 12;
+/// The time for retention and compaction to check every partition, and for the log to finish the
+/// resulting work.
+const UPKEEP/*>CLEANUP_WAIT*/: Duration = Duration::from_secs(30);
+const PATIENCE/*>REQUEST_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// How long the node took from its start until it lacked nothing.
+/// Runs one seed of `absence`. Returns the time from the absent node's restart until all replicas
+/// were in sync.
 ///
 /// # Panics
 /// If the property does not hold.
-pub fn absence(seed: u64) -> Duration {
+pub fn absence/*>run_absence*/(seed: u64) -> Duration {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let (cluster, driver) = Cluster::new(&sim, &Setting::of(NODES));
-    let took = sim.block_on(&driver, cluster.absence());
+    let catch_up_time = sim.block_on(&driver, cluster.absence());
     sim.shut_down();
-    took
+    catch_up_time
 }
 
 impl Cluster {
-    async fn absence(mut self) -> Duration {
-        let is_short = self.random.chance(500);
+    /// Takes one node down, trims the logs past its end, and checks it after its return. Returns
+    /// the time that it needed to catch up.
+    async fn absence/*>run_absence*/(mut self) -> Duration {
+        let is_low_on_space = self.random.chance(500);
         for node in &self.nodes {
-            // With much room, only compaction waits.
-            let foreign_bytes = if is_short { FOREIGN_BYTES } else { 0 };
+            // With plenty of free space, only compaction waits for the absent node.
+            let foreign_bytes = if is_low_on_space { FOREIGN_BYTES } else { 0 };
             node.host
                 .disk(|disk| disk.faults.foreign_bytes = foreign_bytes);
             node.start(1 + self.random.below(2) as u16, &self.rt);
@@ -56,42 +64,43 @@ impl Cluster {
         let keys = self.found().await;
         let cx = self.cx(keys, false);
         self.roll_often(&cx).await;
-        let away = cx.any_node(&mut self.random);
-        let mut quiet = Writer::new(&cx, Process(0)).await;
-        let mut busy = Writer::new(&cx, Process(1)).await;
-        quiet.write(2).await;
-        let had = quiet.end();
+        let absent_node = cx.any_node(&mut self.random);
+        let mut quiet_producer = Writer::new(&cx, Process(0)).await;
+        let mut busy_producer = Writer::new(&cx, Process(1)).await;
+        quiet_producer.write(2).await;
+        let end_before_absence = quiet_producer.end();
 
-        self.end_process(&away).await;
-        quiet.write(2).await;
-        busy.write(3).await;
-        // The last batches of the quiet producer go, too.
-        trim(&cx, quiet.end() + self.random.below(2 * RECORDS) as i64).await;
-        busy.write(2).await;
+        self.end_process(&absent_node).await;
+        quiet_producer.write(2).await;
+        busy_producer.write(3).await;
+        // This also deletes the last batches of the quiet producer.
+        trim(&cx, quiet_producer.end() + self.random.below(2 * RECORDS) as i64).await;
+        busy_producer.write(2).await;
         self.rt.sleep(UPKEEP).await;
-        let passed = have_passed(&cx, had);
-        assert!(!passed.contains(&false), "logs wait: {passed:?}");
+        let passed = have_passed(&cx, end_before_absence);
+        assert!(!passed.contains(&false), "a leader keeps trimmed segments: {passed:?}");
 
-        let since = self.rt.now();
-        away.start(1 + self.random.below(3) as u16, &self.rt);
+        let restarted_at = self.rt.now();
+        absent_node.start(1 + self.random.below(3) as u16, &self.rt);
         self.all_ready().await;
         for node in &self.nodes {
-            let hearing = node.hears_that_all_is_well(&self.rt);
-            let is_well = timeout(&self.rt, HEALED_WITHIN, hearing).await.is_ok();
-            assert!(is_well, "node {} hears of {:?}", node.id, node.health());
+            let healthy = node.hears_that_all_is_well(&self.rt);
+            let is_healthy = timeout(&self.rt, HEALED_WITHIN, healthy).await.is_ok();
+            assert!(is_healthy, "node {} reports an unhealthy cluster: {:?}", node.id, node.health());
         }
-        let took = self.rt.now().since(since);
-        self.let_lead(&cx, &away).await;
-        for writer in [&mut quiet, &mut busy] {
-            writer.repeat(&away).await;
-            writer.write(1).await;
+        let catch_up_time = self.rt.now().since(restarted_at);
+        self.let_lead(&cx, &absent_node).await;
+        for producer in [&mut quiet_producer, &mut busy_producer] {
+            producer.repeat(&absent_node).await;
+            producer.write(1).await;
         }
-        // It reads from the preferred copies.
+        // The final reads go to the preferred leader, which is now the node that was absent.
         self.judge(&cx, false).await;
-        took
+        catch_up_time
     }
 
-    async fn roll_often(&self, cx: &Context) {
+    /// Lowers `segment.ms` on all topics, so that their segments roll often.
+    async fn roll_often/*>set_short_segment_ms*/(&self, cx: &Context) {
         let change = ConfigChange {
             name: "segment.ms".into(),
             operation: ConfigOperation::Set,
@@ -108,6 +117,7 @@ impl Cluster {
         assert_done(&self.admin(request).await);
     }
 
+    /// Ends the node's process by a clean stop, a power loss or a kill, chosen at random.
     async fn end_process(&mut self, node: &Node) {
         match self.random.below(3) {
             0 => assert!(node.stop(&self.rt).await),
@@ -118,8 +128,8 @@ impl Cluster {
         }
     }
 
-    /// Makes a node the preferred one of all partitions, and waits until it leads them.
-    async fn let_lead(&self, cx: &Context, node: &Node) {
+    /// Makes `node` the preferred leader of all partitions, and waits until it leads them.
+    async fn let_lead/*>make_leader*/(&self, cx: &Context, node: &Node) {
         let mut nodes: Vec<_> = self.nodes.iter().map(|node| node.id).collect();
         nodes.sort_by_key(|id| *id != node.id);
         let partitions = cx.keys.iter().zip(&cx.topics);
@@ -133,127 +143,135 @@ impl Cluster {
             keeps_count: true,
         };
         assert_done(&self.admin(request).await);
-        let until = self.rt.now() + HEALED_WITHIN;
+        let deadline = self.rt.now() + HEALED_WITHIN;
         while !cx.keys.iter().all(|key| leads(node, *key)) {
-            assert!(self.rt.now() < until, "node {} never leads", node.id);
+            assert!(self.rt.now() < deadline, "node {} never leads", node.id);
             self.rt.sleep(ROUND_EVERY).await;
         }
     }
 }
 
+/// Asserts that every part of an admin request succeeded.
 fn assert_done(reply: &AdminReply) {
-    let is_done = matches!(reply, AdminReply::Done(all) if all.iter().all(Result::is_ok));
+    let is_done = matches!(reply, AdminReply::Done(results) if results.iter().all(Result::is_ok));
     assert!(is_done, "{reply:?}");
 }
 
-fn leads(node: &Node, key: PartitionKey) -> bool {
+/// Returns whether `node` is serving and regards itself as the partition's leader.
+fn leads/*>is_leader*/(node: &Node, key: PartitionKey) -> bool {
     let broker = node.broker(0);
     broker.is_some_and(|broker| broker.leadership(key).leader == Some(node.id))
 }
 
-/// Of each partition that is trimmed: whether the first segment of its leader begins above `offset`.
-fn have_passed(cx: &Context, offset: i64) -> Vec<bool> {
+/// Returns, for each partition that is not compacted, whether its leader's first segment starts
+/// above `offset`.
+fn have_passed/*>segments_start_after*/(cx: &Context, offset: i64) -> Vec<bool> {
     let has_passed = |key: PartitionKey| {
         let leader = cx.nodes.iter().find(|node| leads(node, key));
         let files = leader
-            .expect("two of three nodes are there")
+            .expect("two of three nodes are up, so there is a leader")
             .host
             .disk(|disk| disk.files());
-        let folder = format!("{}/{}", key.topic, key.partition);
-        let here = files.iter().map(|(path, _)| path);
-        let here = here.filter(|path| path.parent().is_some_and(|it| it.ends_with(&folder)));
-        let segments = here.filter_map(|path| path.file_name()?.to_str()?.strip_suffix(".log"));
-        let bases = segments.filter_map(|name| name.get(..20)?.parse::<i64>().ok());
-        bases.min().is_some_and(|base| base > offset)
+        let partition_dir = format!("{}/{}", key.topic, key.partition);
+        let paths = files.iter().map(|(path, _)| path);
+        let paths = paths.filter(|path| path.parent().is_some_and(|parent| parent.ends_with(&partition_dir)));
+        let segments = paths.filter_map(|path| path.file_name()?.to_str()?.strip_suffix(".log"));
+        // A segment's file name starts with its base offset in 20 digits.
+        let base_offsets = segments.filter_map(|name| name.get(..20)?.parse::<i64>().ok());
+        base_offsets.min().is_some_and(|base| base > offset)
     };
     let keys = cx.keys.iter().zip(&cx.topics);
     let trimmed = keys.filter(|(_, topic)| !topic.is_compacted);
     trimmed.map(|(key, _)| has_passed(*key)).collect()
 }
 
-/// Asks the leader of a partition, or any node, until it has done what is asked.
-async fn insist<T: 'static, E: 'static, F>(
+/// Retries `request` until it succeeds: on the leader of `key`, or on any node if `key` is `None`.
+/// Panics after [`HEALED_WITHIN`].
+async fn insist/*>call_until_ok*/<T: 'static, E: 'static, F>(
     cx: &Context,
     key: Option<PartitionKey>,
-    ask: impl Fn(Handle) -> F,
+    request: impl Fn(Handle) -> F,
 ) -> T
 where
     F: Future<Output = Result<T, E>> + 'static,
 {
-    let until = cx.rt.now() + HEALED_WITHIN;
-    while cx.rt.now() < until {
-        let is_asked = |node: &&Node| key.is_none_or(|key| leads(node, key));
-        for node in cx.nodes.iter().filter(is_asked) {
-            if let Some(Ok(done)) = node.call(&cx.rt, PATIENCE, &ask).await {
-                return done;
+    let deadline = cx.rt.now() + HEALED_WITHIN;
+    while cx.rt.now() < deadline {
+        let is_target = |node: &&Node| key.is_none_or(|key| leads(node, key));
+        for node in cx.nodes.iter().filter(is_target) {
+            if let Some(Ok(response)) = node.call(&cx.rt, PATIENCE, &request).await {
+                return response;
             }
         }
         cx.rt.sleep(Duration::from_millis(20)).await;
     }
-    panic!("nobody does what is asked for {key:?}");
+    panic!("the request for {key:?} succeeds on no node");
 }
 
-/// Of all partitions that are not compacted.
-async fn trim(cx: &Context, before: i64) {
-    for (at, key) in (0..).zip(cx.keys.iter().copied()) {
-        if cx.topics[at as usize].is_compacted {
+/// Deletes the records below the offset `before` in all partitions that are not compacted.
+async fn trim/*>trim_partitions*/(cx: &Context, before: i64) {
+    for (index, key) in (0..).zip(cx.keys.iter().copied()) {
+        if cx.topics[index as usize].is_compacted {
             continue;
         }
         let action = Action::Trim {
-            key: Key(at),
+            key: Key(index),
             before,
         };
-        let id = cx.invoke(Process(2), action);
+        let operation = cx.invoke(Process(2), action);
         let before = Some(Offset(before));
-        let ask = |broker: Handle| async move {
+        let request = |broker: Handle| async move {
             broker.trim(vec![TrimPart { key, before }]).await.remove(0)
         };
-        insist(cx, Some(key), ask).await;
-        cx.complete(id, Outcome::Done);
+        insist(cx, Some(key), request).await;
+        cx.complete(operation, Outcome::Done);
     }
 }
 
-/// An idempotent producer that gives each partition as many records as the others.
-struct Writer {
+/// An idempotent producer that writes the same number of records to every partition.
+struct Writer/*>LockstepProducer*/ {
     cx: Context,
+    /// The producer's identity in the history.
     process: Process,
     id: ProducerId,
-    /// Of the next batches.
-    sequence: i32,
-    /// The last batch of each partition, and its first offset.
-    last: Vec<(Batch, Offset)>,
+    /// The base sequence of the next batch, which is the same for all partitions.
+    sequence/*>next_sequence*/: i32,
+    /// The last batch of each partition, with its base offset.
+    last/*>last_batches*/: Vec<(Batch, Offset)>,
 }
 
+/// A batch of an idempotent producer, kept so that it can be sent again.
 #[derive(Clone)]
-struct Batch {
+struct Batch/*>ProducerBatch*/ {
     key: PartitionKey,
     producer: ProducerState,
     values: Vec<Value>,
 }
 
 impl Writer {
+    /// Creates a producer with a new producer id from the cluster.
     async fn new(cx: &Context, process: Process) -> Self {
-        let ask = |broker: Handle| async move { broker.producer_id().await };
+        let request = |broker: Handle| async move { broker.producer_id().await };
         Self {
             cx: cx.clone(),
             process,
-            id: insist(cx, None, ask).await.0,
+            id: insist(cx, None, request).await.0,
             sequence: 0,
             last: Vec::new(),
         }
     }
 
-    /// The offset behind its last record, which is the same in all partitions.
-    fn end(&self) -> i64 {
+    /// Returns the offset after the producer's last record, which is the same in all partitions.
+    fn end/*>end_offset*/(&self) -> i64 {
         self.last[0].1.0 + RECORDS as i64
     }
 
-    /// One batch per partition and round.
-    async fn write(&mut self, rounds: u32) {
+    /// Writes one batch per partition in each round, and pauses after each round.
+    async fn write/*>write_rounds*/(&mut self, rounds: u32) {
         let cx = &self.cx;
         for _ in 0..rounds {
             self.last.clear();
-            for (at, key) in (0..).map(Key).zip(cx.keys.iter().copied()) {
+            for (history_key, key) in (0..).map(Key).zip(cx.keys.iter().copied()) {
                 let producer = ProducerState {
                     id: self.id,
                     epoch: ProducerEpoch(0),
@@ -261,18 +279,18 @@ impl Writer {
                 };
                 let values = cx.values(RECORDS);
                 let send = Action::Send {
-                    key: at,
+                    key: history_key,
                     values: values.clone(),
                     within: None,
                 };
-                let id = cx.invoke(self.process, send);
+                let operation = cx.invoke(self.process, send);
                 let batch = Batch {
                     key,
                     producer,
                     values,
                 };
                 let base = insist(cx, Some(key), |broker| batch.clone().send(broker)).await;
-                cx.complete(id, Outcome::Sent { base: base.0 });
+                cx.complete(operation, Outcome::Sent { base: base.0 });
                 self.last.push((batch, base));
             }
             self.sequence += RECORDS as i32;
@@ -280,29 +298,30 @@ impl Writer {
         }
     }
 
-    /// Sends its last batches again. The node must say where they were written.
-    async fn repeat(&self, node: &Node) {
-        for (batch, base) in &self.last {
-            let ask = |broker| batch.clone().send(broker);
-            let told = node.call(&self.cx.rt, PATIENCE, ask).await;
-            assert_eq!(told, Some(Ok(*base)), "a repeated batch of {:?}", batch.key);
+    /// Sends the last batches to `node` again, and asserts that it responds with their original
+    /// offsets.
+    async fn repeat/*>resend_last_batches*/(&self, node: &Node) {
+        for (batch, base_offset) in &self.last {
+            let request = |broker| batch.clone().send(broker);
+            let response = node.call(&self.cx.rt, PATIENCE, request).await;
+            assert_eq!(response, Some(Ok(*base_offset)), "a repeated batch of {:?}", batch.key);
         }
     }
 }
 
 impl Batch {
-    /// Gives its first offset.
+    /// Produces the batch through `broker`, and returns its base offset.
     async fn send(self, broker: Handle) -> Result<Offset, corelog_broker::Error> {
-        let kind = Kind {
+        let options = Kind {
             producer: self.producer,
             is_transactional: false,
             has_keys: true,
         };
-        let batch = value_batch(&self.values, &kind, broker.runtime().wall(), 50);
+        let batch = value_batch(&self.values, &options, broker.runtime().wall(), 50);
         let part = ProducePart {
             key: self.key,
             verified: Verified::No,
-            header: BatchHeader::parse(&batch).expect("a sound batch"),
+            header: BatchHeader::parse(&batch).expect("a valid batch"),
             batch,
         };
         let request = ProduceRequest {

@@ -1,8 +1,10 @@
-//! Seeds in which the nodes enforce ACLs, and a client on another machine has none.
+//! ACLs for the seeds that enforce them against an intruder: a client on a separate host that has
+//! none.
 //!
-//! Property: that client never writes, reads or learns a leader, whatever happens to the nodes. It had ACLs before the run
-//! began. So a node that served from a part of its metadata, or from an old snapshot, would let it in. The other clients
-//! show that no ACL is lost, because they take a refusal for a failure.
+//! Property: the intruder never writes, reads or learns a leader, whatever happens to the nodes. It
+//! had ACLs before the run began, so a node that served from partial metadata or from an old
+//! snapshot would let it in. The other clients show that no ACL is lost, because they treat a
+//! refusal as a failure.
 
 use std::time::Duration;
 
@@ -14,15 +16,16 @@ use corelog_cluster::{
 use super::node::Handle;
 use super::run::Cluster;
 
-const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE/*>POLL_INTERVAL*/: Duration = Duration::from_millis(20);
 
-/// A quarter of the seeds. No random number decides it, so the others run as they do without ACLs.
+/// Returns whether this seed enforces ACLs, as a quarter of the seeds do. The choice draws no
+/// random number, so it doesn't affect the other seeds.
 pub(super) fn are_enforced(seed: u64) -> bool {
     matches!(seed % 8, 3 | 6)
 }
 
-/// Everything, for the machine with this index.
-fn acls_of(host: usize) -> Vec<Acl> {
+/// Returns the ACLs that allow every operation from the host with this index.
+fn acls_of/*>allow_all_acls*/(host_index: usize) -> Vec<Acl> {
     let resources = [
         (ResourceType::Topic, "*"),
         (ResourceType::Group, "*"),
@@ -34,31 +37,33 @@ fn acls_of(host: usize) -> Vec<Acl> {
         pattern_type: PatternType::Literal,
         name: name.into(),
         principal: "User:ANONYMOUS".into(),
-        host: format!("10.0.0.{}", host + 1),
+        host: format!("10.0.0.{}", host_index + 1),
         operation: AclOperation::All,
         permission: Permission::Allow,
     };
     resources.map(acl).into()
 }
 
-/// Returns once every core has the ACLs. The clients' machine follows the nodes, and the intruder's follows that.
+/// Creates the clients' ACLs, creates and deletes those of the intruder, and waits until every core
+/// has applied the changes.
 pub(super) async fn create(cluster: &Cluster) {
-    let clients = cluster.nodes.len();
-    let intruder = cluster.nodes.len() + 1;
+    // Hosts are numbered in this order: the nodes, the clients' host, the intruder's host.
+    let client_host = cluster.nodes.len();
+    let intruder_host = cluster.nodes.len() + 1;
     for request in [
-        PolicyRequest::CreateAcls(acls_of(intruder)),
-        PolicyRequest::CreateAcls(acls_of(clients)),
-        PolicyRequest::DeleteAcls(acls_of(intruder)),
+        PolicyRequest::CreateAcls(acls_of(intruder_host)),
+        PolicyRequest::CreateAcls(acls_of(client_host)),
+        PolicyRequest::DeleteAcls(acls_of(intruder_host)),
     ] {
         let reply = cluster.admin(AdminRequest::Policy(request)).await;
         assert_eq!(reply, AdminReply::Done(vec![Ok(()); 4]));
     }
     cluster.all_ready().await;
-    let mut kept = acls_of(clients);
-    kept.sort();
-    let has_them = |broker: &Handle| broker.image(|image| image.acls().iter().eq(&kept));
+    let mut expected = acls_of(client_host);
+    expected.sort();
+    let has_expected_acls = |broker: &Handle| broker.image(|image| image.acls().iter().eq(&expected));
     for node in &cluster.nodes {
-        while !node.brokers().iter().all(has_them) {
+        while !node.brokers().iter().all(has_expected_acls) {
             cluster.rt.sleep(PAUSE).await;
         }
     }

@@ -1,4 +1,4 @@
-//! Large batches on three nodes: how much of them goes around the journals.
+//! Measures how much of a load of large batches bypasses the journals of three nodes.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use super::repair::make_topic;
 use super::steady::{Load, on_three_nodes};
 
 const RECORD_BYTES: u64 = 20_000;
-const WRITES_FOR: Duration = Duration::from_secs(3);
+const WRITES_FOR/*>LOAD_DURATION*/: Duration = Duration::from_secs(3);
 
-/// One batch at a time goes to each of six partitions. Gives the percentage of them that each node has written around its
-/// journal, as their leader or as a follower.
+/// Produces large batches to six partitions, one batch at a time. Returns, per node, the percentage
+/// of the bytes that it wrote in bulk as a leader or follower.
 ///
 /// # Panics
 /// If a record is refused.

@@ -1,5 +1,5 @@
-//! The operator's steps in the workload `members`: partitions move and come back, topics get more and fewer replicas,
-//! nodes are drained, removed and added.
+//! The operator of the workload `members`. It reassigns partitions, changes replication factors,
+//! and drains, removes and adds nodes.
 
 use std::time::Duration;
 
@@ -13,75 +13,81 @@ use super::operator;
 use super::testbed::Testbed;
 use super::topics::PARTITIONS;
 
-/// Fewer nodes never stay.
+/// The operator never shrinks the cluster below this number of nodes.
 const MEMBERS_MIN: usize = 2;
 
-/// Changes things until the clients end. Then every node takes its share again, but for one that may leave. No partition
-/// gets fewer than `replicas_min`, because a disk may be lost.
-pub(super) async fn work(
-    bed: Testbed,
+/// Makes random changes to the cluster until `ending` is set. Then undrains all nodes, and may
+/// remove or add one more.
+///
+/// No partition gets fewer than `replicas_min` replicas, because a disk may be lost.
+pub(super) async fn work/*>run_operator*/(
+    testbed: Testbed,
     topics: Vec<&'static str>,
     replicas_min: u64,
     ending: Shared<bool>,
 ) {
     while !ending.with(|ending| *ending) {
-        bed.sleep_ms(bed.below(1000)).await;
+        testbed.sleep_ms(testbed.below(1000)).await;
         step(
-            &bed,
-            bed.pick(&topics).expect("there are topics"),
+            &testbed,
+            testbed.pick(&topics).expect("there are topics"),
             replicas_min,
         )
         .await;
     }
-    for node in bed.nodes.iter() {
-        let undrain = || operator::run(&bed, Command::SetNode(node.id, NodeWish::Active));
+    for node in testbed.nodes.iter() {
+        let undrain = || operator::run(&testbed, Command::SetNode(node.id, NodeWish::Active));
         while node.is_member() && !undrain().await {
-            bed.sleep_ms(200).await;
+            testbed.sleep_ms(200).await;
         }
     }
-    match bed.below(3) {
-        0 => remove(&bed).await,
-        1 => add(&bed),
+    match testbed.below(3) {
+        0 => remove(&testbed).await,
+        1 => add(&testbed),
         _ => {}
     }
 }
 
-async fn step(bed: &Testbed, topic: &'static str, replicas_min: u64) {
-    let command = match bed.below(12) {
-        0 => return remove(bed).await,
-        1 => return add(bed),
+/// Makes one random change to the cluster's nodes or to the replicas of `topic`.
+async fn step/*>make_random_change*/(testbed: &Testbed, topic: &'static str, replicas_min: u64) {
+    let command = match testbed.below(12) {
+        0 => return remove(testbed).await,
+        1 => return add(testbed),
         2 => {
-            let count = replicas_min + bed.below(bed.nodes.len() as u64 + 1 - replicas_min);
+            let count = replicas_min + testbed.below(testbed.nodes.len() as u64 + 1 - replicas_min);
             Command::SetReplicas(vec![topic.into()], count as u16)
         }
-        3 => Command::SetNode(bed.any_node().id, NodeWish::Drained),
-        4 => Command::SetNode(bed.any_node().id, NodeWish::Active),
-        // A reassignment by hand ends that.
+        3 => Command::SetNode(testbed.any_node().id, NodeWish::Drained),
+        4 => Command::SetNode(testbed.any_node().id, NodeWish::Active),
+        // A manual reassignment turns the topic's balancing off, so turn it on again.
         5 => Command::Alter(topic, vec![("corelog.balance.enable", "true".into())]),
         _ => {
-            let partition = (topic, bed.below(PARTITIONS as u64) as i32);
-            return operator::reassign(bed, partition, &bed.nodes, replicas_min).await;
+                        let partition = testbed.below(PARTITIONS as u64) as i32;
+                        let nodes = &testbed.nodes;
+                        return operator::reassign(testbed, topic, partition, nodes, replicas_min).await;
         }
     };
-    operator::run(bed, command).await;
+    operator::run(testbed, command).await;
 }
 
-async fn remove(bed: &Testbed) {
-    let members = bed.nodes_that(Node::is_member);
-    if let Some(node) = bed.pick(&members).filter(|_| members.len() > MEMBERS_MIN) {
-        operator::remove_node(bed, &node, members.len() - 1).await;
+/// Removes a random member, unless only [`MEMBERS_MIN`] are left.
+async fn remove/*>remove_random_node*/(testbed: &Testbed) {
+    let members = testbed.nodes_that(Node::is_member);
+    if let Some(node) = testbed.pick(&members).filter(|_| members.len() > MEMBERS_MIN) {
+        operator::remove_node(testbed, &node, members.len() - 1).await;
     }
 }
 
-fn add(bed: &Testbed) {
-    if let Some(spare) = bed.nodes.iter().find(|node| !node.is_member()) {
-        operator::add_node(bed, spare, RESIZES);
+/// Adds a node that is not a member to the cluster, if there is one.
+fn add/*>add_spare_node*/(testbed: &Testbed) {
+    if let Some(spare) = testbed.nodes.iter().find(|node| !node.is_member()) {
+        operator::add_node(testbed, spare, RESIZES);
     }
 }
 
-/// Waits until nothing moves any more and every process knows whether it is a member. Gives the number of moves that
-/// there were.
-pub(super) async fn at_rest(rt: &Runtime, nodes: &[Node]) -> u32 {
+/// Waits until no reassignment is in progress and every node knows whether it is a member. Returns
+/// the total number of reassignments.
+pub(super) async fn at_rest/*>wait_for_moves*/(rt: &Runtime, nodes: &[Node]) -> u32 {
     loop {
         match moves_of(nodes) {
             Some(moves) => return moves,
@@ -90,17 +96,19 @@ pub(super) async fn at_rest(rt: &Runtime, nodes: &[Node]) -> u32 {
     }
 }
 
-/// None while something moves. A node that was removed may not have heard of the latest moves.
-fn moves_of(nodes: &[Node]) -> Option<u32> {
+/// Returns the total number of reassignments, or `None` while a reassignment or a change of
+/// membership is in progress.
+fn moves_of/*>finished_move_count*/(nodes: &[Node]) -> Option<u32> {
     let brokers = nodes.iter().filter_map(|node| node.broker(0));
+    // A removed node may not have received the latest reassignments.
     let latest = brokers.max_by_key(|broker| broker.image(Image::changes))?;
     latest.image(|image| {
-        let is_known = |node: &Node| {
-            let known = image.node(node.id);
-            let stays = known.is_some_and(|known| known.state != NodeState::Leaving);
-            stays == node.is_member() && stays == known.is_some()
+        let membership_matches = |node: &Node| {
+            let registered = image.node(node.id);
+            let stays = registered.is_some_and(|registered| registered.state != NodeState::Leaving);
+            stays == node.is_member() && stays == registered.is_some()
         };
-        let is_quiet = image.moves().next().is_none() && nodes.iter().all(is_known);
-        is_quiet.then(|| image.changes())
+        let is_finished = image.moves().next().is_none() && nodes.iter().all(membership_matches);
+        is_finished.then(|| image.changes())
     })
 }

@@ -1,4 +1,4 @@
-//! What must hold once the cluster is healed and nobody writes any more.
+//! The checks that run after all faults are healed and all clients have finished.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,58 +13,63 @@ use super::node::{Handle, Node};
 use super::run::{Cluster, HEALED_WITHIN};
 use super::short_lived::Passed;
 
-/// Enough to see a pattern.
-const ANOMALIES_TOLD: usize = 8;
+/// The number of anomalies that a failure lists, which is enough to show a pattern.
+const ANOMALIES_TOLD/*>REPORTED_ANOMALIES_MAX*/: usize = 8;
 
 impl Cluster {
-    pub(super) async fn judge(&mut self, cx: &Context, are_shared: bool) {
+    /// Reads all partitions, checks the history, and asserts that all nodes become healthy and
+    /// repair their corrupt segments.
+    pub(super) async fn judge/*>run_final_checks*/(&mut self, cx: &Context, has_share_group: bool) {
         self.read_all(cx).await;
         self.note_retention(cx).await;
-        if are_shared {
+        if has_share_group {
             self.check_shared(cx);
         }
         check_history(&cx.history);
         for node in &self.nodes {
-            let hearing = node.hears_that_all_is_well(&self.rt);
-            let is_well = timeout(&self.rt, HEALED_WITHIN, hearing).await.is_ok();
-            assert!(is_well, "node {} hears of {:?}", node.id, node.health());
+            let healthy = node.hears_that_all_is_well(&self.rt);
+            let is_healthy = timeout(&self.rt, HEALED_WITHIN, healthy).await.is_ok();
+            assert!(is_healthy, "node {} reports an unhealthy cluster: {:?}", node.id, node.health());
             let sharing = timeout(&self.rt, HEALED_WITHIN, self.shares_image(node)).await;
             assert!(sharing.is_ok(), "node {} has several images", node.id);
         }
         if cx.rots {
-            let mending = self.nodes[0].is_mended(&self.rt);
-            let is_mended = timeout(&self.rt, HEALED_WITHIN, mending).await.is_ok();
-            assert!(is_mended, "what nobody reads stays damaged");
+            let repaired = self.nodes[0].is_mended(&self.rt);
+            let is_repaired = timeout(&self.rt, HEALED_WITHIN, repaired).await.is_ok();
+            assert!(is_repaired, "corrupt segments are not repaired");
         }
     }
 
-    pub(super) async fn judge_passed(&mut self, passed: &Passed) {
-        self.read_all(&passed.cx).await;
-        check_history(&passed.cx.history);
-        let first = passed.first_offsets();
-        let is_new = first.iter().all(|offset| *offset == 0);
-        assert!(is_new, "the records of a new topic begin at {first:?}");
-        let going = timeout(&self.rt, HEALED_WITHIN, passed.gone_from(&self.nodes));
-        assert!(going.await.is_ok(), "files of deleted topics are left");
+    /// Checks the history of the last short-lived topic, that its records start at offset 0, and
+    /// that its predecessors left no files.
+    pub(super) async fn judge_passed/*>check_topic_churn*/(&mut self, churn: &Passed) {
+        self.read_all(&churn.cx).await;
+        check_history(&churn.cx.history);
+        let first_offsets = churn.first_offsets();
+        let starts_at_zero = first_offsets.iter().all(|offset| *offset == 0);
+        assert!(starts_at_zero, "the records of a new topic begin at {first_offsets:?}");
+        let removal = timeout(&self.rt, HEALED_WITHIN, churn.gone_from(&self.nodes));
+        assert!(removal.await.is_ok(), "files of deleted topics are left");
     }
 
-    /// Everything that there is, through leaders that are where they should be.
-    async fn read_all(&mut self, cx: &Context) {
+    /// Waits for the preferred leaders, and then does the final read of every partition at both
+    /// isolation levels.
+    async fn read_all/*>read_all_partitions*/(&mut self, cx: &Context) {
         let returning = self.led_as_preferred(&cx.keys);
         let returned = timeout(&self.rt, HEALED_WITHIN, returning).await;
         let health = self.witness().health();
-        assert!(returned.is_ok(), "leaders stay where they are: {health:?}");
+        assert!(returned.is_ok(), "the preferred leaders do not take over: {health:?}");
         for key in cx.all_keys() {
-            for view in [View::All, View::Committed] {
-                let reading = client::read_all(cx, key, view, &mut self.random);
+            for isolation in [View::All, View::Committed] {
+                let reading = client::read_all(cx, key, isolation, &mut self.random);
                 let ended = timeout(&self.rt, HEALED_WITHIN, reading).await;
-                assert!(ended.is_ok(), "{key:?} is not read after healing: {view:?}");
+                assert!(ended.is_ok(), "{key:?} is not read after healing: {isolation:?}");
             }
         }
     }
 
-    /// Tells the checker what retention has deleted. Called after the final reads.
-    async fn note_retention(&mut self, cx: &Context) {
+    /// Records in the history what retention has deleted. Call it after the final reads.
+    async fn note_retention/*>record_retention*/(&mut self, cx: &Context) {
         let keys = cx.all_keys().into_iter().zip(&cx.topics);
         for (key, _) in keys.filter(|(_, topic)| topic.bound.is_some() && !topic.is_compacted) {
             let before = loop {
@@ -78,8 +83,9 @@ impl Cluster {
         }
     }
 
-    /// Waits until all cores of a node look at the same image of the metadata in memory. A new one may be on its way.
-    async fn shares_image(&self, node: &Node) {
+    /// Waits until all cores of a node point to the same metadata image in memory. They may differ
+    /// while a new image is being published.
+    async fn shares_image/*>wait_for_shared_image*/(&self, node: &Node) {
         let address = |broker: &Handle| broker.image(|image| std::ptr::from_ref(image).addr());
         let differ = |pair: &[Handle]| address(&pair[0]) != address(&pair[1]);
         while node.brokers().windows(2).any(differ) {
@@ -87,15 +93,15 @@ impl Cluster {
         }
     }
 
-    /// Some node that is a member.
-    fn witness(&self) -> &Node {
+    /// Returns the first node that is a member of the cluster.
+    fn witness/*>first_member*/(&self) -> &Node {
         let mut members = self.nodes.iter().filter(|node| node.is_member());
-        members.next().expect("somebody stays")
+        members.next().expect("the cluster has a member")
     }
 
-    /// Waits until every partition is led by its first copy.
-    async fn led_as_preferred(&self, keys: &[PartitionKey]) {
-        let is_led = |key: &PartitionKey| {
+    /// Waits until every partition is led by its first replica.
+    async fn led_as_preferred/*>wait_for_preferred_leaders*/(&self, keys: &[PartitionKey]) {
+        let has_preferred_leader = |key: &PartitionKey| {
             let broker = self.witness().broker(0);
             broker.is_some_and(|broker| {
                 let preferred = broker.image(|image| {
@@ -105,57 +111,62 @@ impl Cluster {
                 preferred.is_some() && broker.leadership(*key).leader == preferred
             })
         };
-        while !keys.iter().all(is_led) {
+        while !keys.iter().all(has_preferred_leader) {
             self.rt.sleep(Duration::from_millis(100)).await;
         }
     }
 
-    /// Every record that is there was given to some member of the share group.
-    fn check_shared(&self, cx: &Context) {
+    /// Asserts that every remaining record of the durable partitions was delivered to the share
+    /// group.
+    fn check_shared/*>check_share_deliveries*/(&self, cx: &Context) {
         for key in cx.all_keys().into_iter().filter(|key| cx.keeps(*key)) {
-            let last = |view| cx.history.with(|history| last_read(history, key, view));
-            // Each copy is compacted by itself. So the group may have read a copy that had lost a replaced or aborted
-            // record, and the last read another copy that still has it.
-            let owed = if cx.is_compacted(key) && self.nodes.len() > 1 {
-                latest_of_keys(last(View::Committed))
+            let final_records = |isolation| cx.history.with(|history| last_read(history, key, isolation));
+            // Each replica is compacted independently. The group may have read a replica that had
+            // dropped a replaced or aborted record, while the final read went to one that still has
+            // it.
+            let expected = if cx.is_compacted(key) && self.nodes.len() > 1 {
+                latest_of_keys(final_records(View::Committed))
             } else {
-                last(View::All)
+                final_records(View::All)
             };
             let is_missing = |offset: &i64| {
                 !self
                     .deliveries
                     .with(|deliveries| deliveries.was_delivered(key, *offset))
             };
-            let offsets = owed.into_iter().map(|(offset, _)| offset);
+            let offsets = expected.into_iter().map(|(offset, _)| offset);
             let missing: Vec<i64> = offsets.filter(is_missing).collect();
             assert!(
                 missing.is_empty(),
-                "{key:?}: nobody of the share group got {missing:?}"
+                "{key:?}: the share group never received {missing:?}"
             );
         }
     }
 }
 
-/// The records of a partition in the end, with their offsets.
-fn last_read(history: &History, key: Key, view: View) -> Vec<(i64, Value)> {
-    let mut all = history.operations().iter();
-    let read = all.rfind(|operation| operation.action == Action::FinalRead { key, view });
+/// Returns the offsets and values of a partition's final read.
+fn last_read/*>final_read_records*/(history: &History, key: Key, isolation: View) -> Vec<(i64, Value)> {
+    let mut operations = history.operations().iter();
+    let read = operations.rfind(|operation| operation.action == Action::FinalRead { key, view: isolation });
     match read.and_then(|read| read.completed.as_ref()) {
         Some((_, Outcome::Read { records })) => records.clone(),
-        _ => panic!("{key:?} was not read in the end"),
+        _ => panic!("{key:?} has no final read"),
     }
 }
 
-/// The records that no compaction removes.
-fn latest_of_keys(records: Vec<(i64, Value)>) -> Vec<(i64, Value)> {
+/// Returns the latest record of each key, which compaction never removes.
+fn latest_of_keys/*>latest_per_key*/(records: Vec<(i64, Value)>) -> Vec<(i64, Value)> {
     let keyed = records
         .into_iter()
         .map(|record| (record.1.record_key(), record));
     keyed.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
+/// Runs the checker on the history. If it fails, writes the history to the file that
+/// `CORELOG_SIM_HISTORY` names.
+///
 /// # Panics
-/// With the first anomalies, if there are some.
+/// With the first anomalies, if there are any.
 fn check_history(history: &Shared<History>) {
     history.with(|history| {
         let anomalies = check(history);
@@ -165,8 +176,8 @@ fn check_history(history: &Shared<History>) {
         if let Ok(path) = std::env::var("CORELOG_SIM_HISTORY") {
             std::fs::write(path, history.to_string()).expect("write the history");
         }
-        let told = anomalies.iter().take(ANOMALIES_TOLD);
-        let lines: Vec<String> = told.map(ToString::to_string).collect();
+        let reported = anomalies.iter().take(ANOMALIES_TOLD);
+        let lines: Vec<String> = reported.map(ToString::to_string).collect();
         panic!("{}", lines.join("\n"));
     });
 }

@@ -1,4 +1,4 @@
-//! The faults that a cluster must survive without a command, and the guard that keeps the nemesis to them.
+//! Random faults, limited to those that a cluster must survive without an operator's command.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -12,19 +12,23 @@ use super::operator;
 use super::testbed::Testbed;
 use super::topics::{End, Topic, note_end};
 
-/// Each start draws its number of cores.
-pub(super) const RESIZES: u64 = 1000;
+/// The chance that a node starts with a newly drawn number of cores. In guarded workloads it always
+/// does.
+pub(super) const RESIZES/*>RESIZE_PER_MILLE*/: u64 = 1000;
 
-pub(super) struct Guard {
-    pub bed: Testbed,
+/// Injects random faults, but skips those that the cluster is not required to survive.
+pub(super) struct Guard/*>GuardedNemesis*/ {
+    pub bed/*>testbed*/: Testbed,
+    /// Whether the loss of a disk is forbidden.
     pub keeps_disks: bool,
-    pub rots: bool,
-    /// So many nodes may lack what they have acknowledged at a time.
-    pub wounded_max: usize,
+    /// Whether bits flip in the segments of node 0.
+    pub rots/*>has_bit_rot*/: bool,
+    /// The maximum number of nodes that may lack acknowledged records at the same time.
+    pub wounded_max/*>nodes_lacking_data_max*/: usize,
     pub topics: Vec<Topic>,
     pub history: Shared<History>,
-    /// How many are under way.
-    pub stops: Shared<u32>,
+    /// The number of clean stops that have not finished.
+    pub stops/*>stops_in_progress*/: Shared<u32>,
 }
 
 impl Deref for Guard {
@@ -37,24 +41,25 @@ impl Deref for Guard {
 
 impl Checker for Guard {
     fn damage(&self, node: &Node, damage: Damage<'_>, inflict: &dyn Fn()) {
-        let wounded = self.nodes_that(|other| other.id != node.id && other.is_wounded());
-        let may_wound = wounded.len() < self.wounded_max;
-        // Once in a run: the others have the only replicas until this node is repaired.
+        let lacking_data = self.nodes_that(|other| other.id != node.id && other.is_wounded());
+        let may_lose_data = lacking_data.len() < self.wounded_max;
+        // Only one disk is lost per run: the others have the only replicas until this node is
+        // repaired.
         let may_lose_disk = !self.keeps_disks
-            && self.harm.with(|harm| harm.lost_disks == 0)
+            && self.harm.with(|counts| counts.lost_disks == 0)
             && self.nodes.len() > 2;
-        let end = match damage {
+        let process_end = match damage {
             Damage::Bit(..) => return inflict(),
             _ if !node.is_member() => return,
             Damage::Process => End::Kill,
-            Damage::Unflushed if may_wound => End::PowerLoss,
-            Damage::Disk if may_wound && may_lose_disk => End::PowerLoss,
+            Damage::Unflushed if may_lose_data => End::PowerLoss,
+            Damage::Disk if may_lose_data && may_lose_disk => End::PowerLoss,
             _ => return,
         };
         inflict();
-        self.note(end);
+        self.note(process_end);
         self.count_majority_crash();
-        // Most nodes come back at once. The others wait until all are started.
+        // Most nodes restart at once. The others stay down until a later step starts all nodes.
         if self.chance(700) {
             operator::start(self, node, RESIZES);
         }
@@ -62,10 +67,10 @@ impl Checker for Guard {
 }
 
 impl Guard {
-    /// Does harm until the time is up, then heals everything.
-    pub(super) async fn rage(self, duration: Duration) {
-        let end = self.rt.now() + duration;
-        while self.rt.now() < end {
+    /// Injects random faults for `duration`. Then heals them, and starts all nodes.
+    pub(super) async fn rage/*>inject_faults*/(self, duration: Duration) {
+        let deadline = self.rt.now() + duration;
+        while self.rt.now() < deadline {
             self.sleep_ms(50 + self.below(1500)).await;
             if self.wounded_max < self.nodes.len() && self.chance(200) {
                 self.leave_one().await
@@ -78,13 +83,16 @@ impl Guard {
         }
         nemesis::heal(&self);
         self.start_all();
+        // A node that is still stopping can only be started after it has exited.
         while self.stops.with(|stops| *stops > 0) {
             self.sleep_ms(10).await;
             self.start_all();
         }
     }
 
-    async fn step(&self, node: &Node) {
+    /// Takes one random step: injects a fault, stops `node`, heals the network, or starts all
+    /// nodes.
+    async fn step/*>random_step*/(&self, node: &Node) {
         let fault = match self.below(16) {
             0..=1 => Fault::Kill,
             2..=3 => Fault::PowerLoss,
@@ -112,39 +120,43 @@ impl Guard {
         inflict(self, node, fault);
     }
 
-    /// One node alone has all that was acknowledged, and is away: of the others, some were cut off, and the
-    /// rest has lost its power since. They have a majority.
-    async fn leave_one(&self) {
-        let mut order = self.nodes.to_vec();
-        order.rotate_left(self.below(self.nodes.len() as u64) as usize);
-        let (cut_off, left) = order.split_at(self.wounded_max);
+    /// Kills the only node that still has all acknowledged records.
+    ///
+    /// A minority is cut off first, and the remaining nodes lose power. Together, these incomplete
+    /// nodes form a majority.
+    async fn leave_one/*>kill_only_complete_node*/(&self) {
+        let mut nodes = self.nodes.to_vec();
+        nodes.rotate_left(self.below(self.nodes.len() as u64) as usize);
+        let (cut_off, connected) = nodes.split_at(self.wounded_max);
         nemesis::cut_off(self, cut_off);
         self.sleep_ms(100 + self.below(2000)).await;
-        inflict(&&self.bed, &left[0], Fault::Kill);
+        // The plain testbed as the fault model kills the node without restarting it.
+        inflict(&&self.bed, &connected[0], Fault::Kill);
         self.count_majority_crash();
-        left[1..]
+        connected[1..]
             .iter()
             .for_each(|node| inflict(self, node, Fault::PowerLoss));
         nemesis::heal_links(self);
     }
 
-    /// By SIGTERM. In a cluster the harm goes on meanwhile, because a node that hands over depends on the others.
-    async fn stop(&self, node: Node) {
+    /// Stops a node by SIGTERM, and usually starts it again. In a cluster, faults continue during
+    /// the stop, because the handover depends on the other nodes.
+    async fn stop/*>stop_node*/(&self, node: Node) {
         if !node.may_stop() {
             return;
         }
         self.tell(format!("stop {}", node.id));
-        self.harm.with(|harm| harm.stops += 1);
+        self.harm.with(|counts| counts.stops += 1);
         self.stops.with(|stops| *stops += 1);
-        let bed = self.bed.clone();
+        let testbed = self.bed.clone();
         let stops = self.stops.clone();
         let stopping = async move {
-            let is_stopped = node.stop(&bed.rt).await;
-            if is_stopped && bed.chance(300) {
+            let is_stopped = node.stop(&testbed.rt).await;
+            if is_stopped && testbed.chance(300) {
                 node.host.power_loss();
             }
-            if is_stopped && bed.chance(700) {
-                operator::start(&bed, &node, RESIZES);
+            if is_stopped && testbed.chance(700) {
+                operator::start(&testbed, &node, RESIZES);
             }
             stops.with(|stops| *stops -= 1);
         };
@@ -155,8 +167,9 @@ impl Guard {
         self.note(End::Stop);
     }
 
-    /// Only a single node may lose records with its process.
-    fn note(&self, end: End) {
+    /// Records in the history what the end of a process may have lost. Only a single-node cluster
+    /// may lose records that way.
+    fn note/*>record_process_end*/(&self, end: End) {
         if self.nodes.len() == 1 {
             let now = self.rt.now();
             self.history
@@ -164,14 +177,16 @@ impl Guard {
         }
     }
 
-    /// To be called right after a kill or a power loss.
+    /// Counts a majority crash if most nodes are down or have lost state. Call it right after a
+    /// kill or a power loss.
     fn count_majority_crash(&self) {
         let affected = self.nodes_that(|node| !node.is_serving() || node.lacks_state());
         if affected.len() > self.nodes.len() / 2 {
-            self.harm.with(|harm| harm.majority_crashes += 1);
+            self.harm.with(|counts| counts.majority_crashes += 1);
         }
     }
 
+    /// Starts every member that is not running.
     fn start_all(&self) {
         self.nodes
             .iter()

@@ -1,17 +1,21 @@
-//! How long producers wait while one disk of the cluster hangs.
+//! The workload `hang`: measures produce latency while one disk of the cluster hangs.
 
 use std::time::Duration;
 
 use super::steady::{CALM, Felt, Load, on_three_nodes};
 
-/// Of one disk after the other.
-const HANGS_FOR: Duration = Duration::from_secs(1);
-/// Operations that usually take a fraction of a millisecond take about as long as the hang.
-const SLOWNESS: u32 = 6_000;
+/// How long each disk hangs.
+const HANGS_FOR/*>HANG_DURATION*/: Duration = Duration::from_secs(1);
+/// The factor by which a hanging disk is slower. Operations that usually take a fraction of a
+/// millisecond then take about as long as the hang.
+const SLOWNESS/*>DISK_SLOWDOWN*/: u32 = 6_000;
 
+/// Makes the disk of each of three nodes hang in turn, and returns the produce latency during the
+/// hangs.
+///
 /// # Panics
 /// If a record is refused.
-pub fn hang(seed: u64) -> Felt {
+pub fn hang/*>measure_disk_hang*/(seed: u64) -> Felt {
     on_three_nodes(seed, async |cluster, keys| {
         let load = Load::new(&cluster, &keys, 8);
         for node in &cluster.nodes {
@@ -21,7 +25,7 @@ pub fn hang(seed: u64) -> Felt {
                 node.host.disk(|disk| disk.faults.slowness = 1);
             };
             load.during(hangs).await;
-            // What was asked of a disk while it hung may take far longer than the hang.
+            // An operation that was submitted during the hang may take far longer than the hang.
             cluster.rt.sleep(CALM).await;
         }
         load.felt()

@@ -7,17 +7,18 @@ use tracing::subscriber::DefaultGuard;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// With `CORELOG_SIM_LOG` set, the lines of all nodes go to standard error, until the guard is dropped.
-pub(super) fn if_asked(sim: &Sim) -> Option<DefaultGuard> {
+/// Sends the log lines of all nodes to standard error if `CORELOG_SIM_LOG` is set, until the guard
+/// is dropped.
+pub(super) fn if_asked/*>init_from_env*/(sim: &Sim) -> Option<DefaultGuard> {
     std::env::var_os("CORELOG_SIM_LOG").map(|_| {
-        let lines = tracing_subscriber::fmt().with_writer(std::io::stderr);
-        let lines = lines.with_timer(Stamp(sim.whereabouts())).finish();
-        tracing::subscriber::set_default(lines)
+        let subscriber = tracing_subscriber::fmt().with_writer(std::io::stderr);
+        let subscriber = subscriber.with_timer(Stamp(sim.whereabouts())).finish();
+        tracing::subscriber::set_default(subscriber)
     })
 }
 
-/// Begins each log line with the simulated time and the machine.
-struct Stamp(Whereabouts);
+/// Starts each log line with the simulated time and the host.
+struct Stamp/*>LinePrefix*/(Whereabouts);
 
 impl FormatTime for Stamp {
     fn format_time(&self, line: &mut Writer<'_>) -> fmt::Result {

@@ -1,7 +1,11 @@
-//! Nodes of the broker's own code, with clients, under every fault that leaves the disks whole.
+//! Workloads that run the product's nodes with clients, under faults of processes, disks, clocks
+//! and the network.
 //!
-//! Property: the history has no anomaly ([`corelog_history`]), no two nodes lead a partition in one
-//! epoch, and once everything is healed, every partition takes and gives records again.
+//! Property: the history has no anomaly ([`corelog_history`]), and no two nodes lead a partition in
+//! the same epoch. After all faults are healed, every partition accepts and serves records again.
+//!
+//! A *guarded* workload injects only the faults that a cluster must survive without an operator.
+//! Start reading at `run.rs`.
 
 mod absence;
 mod acls;
@@ -18,15 +22,15 @@ mod logging;
 mod nemesis;
 mod node;
 mod operator;
-mod pause;
+mod pause/*>outage*/;
 mod permits;
 mod repair;
 mod run;
 mod settings;
-mod short_lived;
-mod steady;
+mod short_lived/*>topic_churn*/;
+mod steady/*>steady_load*/;
 mod switch;
-mod tail;
+mod tail/*>tail_latency*/;
 mod testbed;
 mod topics;
 mod unguarded;

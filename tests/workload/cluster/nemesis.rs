@@ -1,4 +1,5 @@
-//! Each fault of processes, disks, clocks and the network. A workload lists those that it permits, and has a [`Checker`].
+//! Injects and heals faults of processes, disks, clocks and the network. Each workload chooses its
+//! faults, and limits their damage through a [`Checker`].
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -9,189 +10,212 @@ use corelog_sim::{DiskFaults, Simulated, Weather};
 use super::node::Node;
 use super::testbed::Testbed;
 
-pub(super) const DAY_MS: i64 = 24 * 3_600_000;
+const HOUR_MS: i64 = 3_600_000;
+pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// What happens to one node. A pair of numbers is the least and the most of what is drawn.
+/// The time from one pause of a stuttering process to the next.
+const STUTTER_INTERVAL_MS: u64 = 400;
+const STUTTER_PAUSE: Duration = Duration::from_millis(300);
+/// How often another program takes the free space of a full disk again.
+const REFILL_INTERVAL_MS: u64 = 1000;
+/// Half of the disk space that a simulated node's log keeps in reserve.
+const HALF_RESERVE_BYTES: u64 = 512 << 10;
+
+/// A fault of one node, or of the whole network. A pair of numbers is the inclusive range from
+/// which the fault's size is drawn.
+///
+/// `just sim --with` selects seeds by the names of these variants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Its process is gone, and its kernel says so.
+    /// The process is killed, and its kernel closes its connections.
     Kill,
-    /// Its machine says nothing, and what was not flushed may be gone.
+    /// The host goes silent, and unflushed writes may be lost.
     PowerLoss,
-    /// Its process stands still once, for so many milliseconds.
+    /// The process is paused once, for a number of milliseconds in this range.
     Pause(u64, u64),
-    /// Its process stands still for three quarters of the time.
+    /// The process is paused again and again, for three quarters of the time.
     Stutter,
-    /// Its wall clock jumps: by a little, by days, or back to the right time.
+    /// The wall clock jumps: by a little, by days, or back to the right time.
     Clock {
         days_max: i64,
     },
-    /// Each operation of its disk takes so many times as long.
+    /// Each disk operation is slower by a factor in this range.
     SlowDisk(u64, u64),
-    /// Another program takes all free space of its disk but so many halves of the reserve, again and again.
+    /// Another program keeps filling the disk. The range is the space that it leaves free, in
+    /// halves of the log's reserve.
     FullDisk(u64, u64),
-    /// Its disk has room for so many KiB more.
+    /// The disk shrinks once, so that a number of KiB in this range is free.
     SmallDisk(u64, u64),
+    /// The process is killed, and its disk is replaced with an empty one.
     LoseDisk,
-    /// A file of a log, or the folder of a journal.
+    /// A file of a log or the directory of a journal is deleted.
     LoseFile,
-    /// One bit of a segment or a map.
+    /// One bit flips in a segment or a map.
     Flip,
-    /// One bit in each fifth segment.
+    /// One bit flips in about every fifth segment.
     Rot,
-    /// Its connections to other nodes carry so many KiB per second.
+    /// Each connection to another node is limited to a rate in this range, in KiB per second.
     SlowNetwork(u64, u64),
-    /// It hears one other node, or all, up to a second late.
+    /// Messages from one other node, or from all, arrive up to a second late.
     Lag,
-    /// Its connections to one other node are reset.
+    /// The connections to one other node are reset.
     Reset,
-    /// It and one other node don't hear each other.
+    /// The link to one other node is cut in both directions.
     LinkCut,
-    /// One direction between it and one other node is cut.
+    /// The link to one other node is cut in one direction.
     LinkCutOneWay,
-    /// One direction between it and all other nodes is cut.
+    /// The links to all other nodes are cut in one direction.
     CutOffOneWay,
-    /// Only clients reach it.
+    /// The links to all other nodes are cut. Clients still reach the node.
     CutOff,
-    /// Of all nodes: any of them are cut off from the rest.
+    /// A random set of nodes is cut off from the rest.
     Split,
-    /// Of all nodes: packets are lost and late.
+    /// Packets between all nodes are lost, duplicated and delayed.
     Weather,
-    /// Of all nodes: no name is resolved.
+    /// Name resolution fails on all nodes.
     NameServer,
 }
 
-/// What a fault is about to destroy.
+/// The part of a node that a fault is about to destroy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Damage<'a> {
+    /// The process with its memory, by a kill.
     Process,
+    /// The process and all unflushed writes, by a power loss.
     Unflushed,
+    /// The process and the entire disk.
     Disk,
+    /// The file or directory at this path.
     File(&'a Path),
-    /// A bit of the byte at this position.
+    /// One bit of the byte at this position of this file.
     Bit(&'a Path, u64),
 }
 
-pub(super) trait Checker: Deref<Target = Testbed> {
-    /// Calls `inflict`, unless the workload's fault model forbids it, and notes what is not owed any more.
-    fn damage(&self, node: &Node, damage: Damage<'_>, inflict: &dyn Fn());
+/// A workload's rules for which damage is allowed, and which data loss that damage excuses.
+pub(super) trait Checker/*>FaultModel*/: Deref<Target = Testbed> {
+    /// Calls `inflict` unless the workload forbids this damage, and records which data may now be
+    /// lost.
+    fn damage/*>apply_damage*/(&self, node: &Node, damage: Damage<'_>, inflict: &dyn Fn());
 }
 
-/// A workload in which all is owed, whatever its faults destroy.
+/// The fault model that allows all damage, and excuses no data loss.
 impl Checker for &Testbed {
     fn damage(&self, _: &Node, _: Damage<'_>, inflict: &dyn Fn()) {
         inflict();
     }
 }
 
-/// The fault lasts until [`cure`] or [`heal`]. Neither starts a node.
-pub(super) fn inflict(bed: &dyn Checker, node: &Node, fault: Fault) {
-    let draw = |least: u64, most: u64| {
-        let drawn = least + bed.below(most - least + 1);
-        bed.tell(format!("{fault:?} of {}: {drawn}", node.id));
+/// Injects `fault` into `node`. A lasting fault continues until [`cure`] or [`heal`], neither of
+/// which starts a node.
+pub(super) fn inflict/*>inject_fault*/(testbed: &dyn Checker, node: &Node, fault: Fault) {
+    let draw = |min: u64, max: u64| {
+        let drawn = min + testbed.below(max - min + 1);
+        testbed.tell(format!("{fault:?} of {}: {drawn}", node.id));
         drawn
     };
     match fault {
-        Fault::Kill => destroy(bed, node, Damage::Process),
-        Fault::PowerLoss => destroy(bed, node, Damage::Unflushed),
-        Fault::LoseDisk => destroy(bed, node, Damage::Disk),
-        Fault::LoseFile => lose_file(bed, node),
-        Fault::Flip => flip(bed, node),
+        Fault::Kill => destroy(testbed, node, Damage::Process),
+        Fault::PowerLoss => destroy(testbed, node, Damage::Unflushed),
+        Fault::LoseDisk => destroy(testbed, node, Damage::Disk),
+        Fault::LoseFile => lose_file(testbed, node),
+        Fault::Flip => flip(testbed, node),
         Fault::Rot => {
             for (path, bytes) in files(node, "log") {
-                if bytes > 0 && bed.chance(200) {
-                    destroy(bed, node, Damage::Bit(&path, bed.below(bytes)));
+                if bytes > 0 && testbed.chance(200) {
+                    destroy(testbed, node, Damage::Bit(&path, testbed.below(bytes)));
                 }
             }
         }
-        Fault::Pause(least, most) => {
-            bed.harm.with(|harm| harm.pauses += 1);
-            node.host.pause(Duration::from_millis(draw(least, most)));
+        Fault::Pause(min, max) => {
+            testbed.harm.with(|counts| counts.pauses += 1);
+            node.host.pause(Duration::from_millis(draw(min, max)));
         }
         Fault::Stutter => {
-            bed.tell(format!("Stutter of {}", node.id));
-            repeat(bed, node, 400, |node| {
-                node.host.pause(Duration::from_millis(300))
+            testbed.tell(format!("Stutter of {}", node.id));
+            repeat(testbed, node, STUTTER_INTERVAL_MS, |node| {
+                node.host.pause(STUTTER_PAUSE)
             });
         }
-        Fault::Clock { days_max } => set_clock(bed, node, days_max),
-        Fault::SlowDisk(least, most) => {
-            let slowness = draw(least, most) as u32;
+        Fault::Clock { days_max } => set_clock(testbed, node, days_max),
+        Fault::SlowDisk(min, max) => {
+            let slowness = draw(min, max) as u32;
             node.host.disk(|disk| disk.faults.slowness = slowness);
         }
-        Fault::FullDisk(least, most) => {
-            let free_bytes = draw(least, most) << 19;
-            repeat(bed, node, 1000, move |node| take_space(node, free_bytes));
+        Fault::FullDisk(min, max) => {
+            let free_bytes = draw(min, max) * HALF_RESERVE_BYTES;
+            repeat(testbed, node, REFILL_INTERVAL_MS, move |node| take_space(node, free_bytes));
         }
-        Fault::SmallDisk(least, most) => {
-            let free_bytes = draw(least, most) << 10;
+        Fault::SmallDisk(min, max) => {
+            let free_bytes = draw(min, max) << 10;
             take_space(node, free_bytes);
         }
-        Fault::SlowNetwork(least, most) => {
-            let pace = draw(least, most) << 10;
-            let own = node.host.index();
-            for other in bed.others(node).iter().map(|other| other.host.index()) {
-                bed.links(|links| links.slow(own, other, pace));
-                bed.links(|links| links.slow(other, own, pace));
+        Fault::SlowNetwork(min, max) => {
+            let bytes_per_second = draw(min, max) << 10;
+            let host = node.host.index();
+            for other in testbed.others(node).iter().map(|other| other.host.index()) {
+                testbed.links(|links| links.slow(host, other, bytes_per_second));
+                testbed.links(|links| links.slow(other, host, bytes_per_second));
             }
         }
-        Fault::Split => cut_off(bed, &bed.nodes_that(|_| bed.chance(400))),
-        Fault::Weather => change_weather(bed),
+        Fault::Split => cut_off(testbed, &testbed.nodes_that(|_| testbed.chance(400))),
+        Fault::Weather => change_weather(testbed),
         Fault::NameServer => {
             let timeout = Duration::from_millis(draw(0, 2000));
-            bed.rt.sim().names(|names| names.outage = Some(timeout));
+            testbed.rt.sim().names(|names| names.outage = Some(timeout));
         }
         Fault::Lag
         | Fault::Reset
         | Fault::LinkCut
         | Fault::LinkCutOneWay
         | Fault::CutOffOneWay
-        | Fault::CutOff => harm_links(bed, node, fault),
+        | Fault::CutOff => harm_links(testbed, node, fault),
     }
 }
 
-/// Another program takes all but so many bytes. With its files, the file system is large enough for a node.
-fn take_space(node: &Node, free_bytes: u64) {
+/// Fills the node's disk until only `free_bytes` are free, as another program would.
+fn take_space/*>fill_disk*/(node: &Node, free_bytes: u64) {
     node.host.disk(|disk| {
         disk.shrink(free_bytes);
+        // With the other program's files, the file system is large enough for a node to run on.
         disk.faults.foreign_bytes = disk.faults.foreign_bytes.max(2 << 20);
     });
 }
 
-/// Ends a fault that lasts. That of a link heals all links.
-pub(super) fn cure(bed: &Testbed, node: &Node, fault: Fault) {
+/// Ends one lasting fault of `node`. For a fault of a link, this heals all links.
+pub(super) fn cure/*>heal_fault*/(testbed: &Testbed, node: &Node, fault: Fault) {
     match fault {
         Fault::SlowDisk(..) => node.host.disk(|disk| disk.faults.slowness = 1),
         Fault::FullDisk(..) | Fault::SmallDisk(..) | Fault::Stutter => {
-            bed.tell(format!("the disk of {} has room", node.id));
+            testbed.tell(format!("the disk of {} has free space again", node.id));
             node.setup.with(|setup| setup.cures += 1);
             node.host.disk(|disk| disk.faults.capacity_bytes = None);
         }
-        Fault::Clock { .. } => skew_clock(bed, node, 0),
-        Fault::Weather => bed.links(|links| links.weather = Weather::default()),
-        Fault::NameServer => bed.rt.sim().names(|names| names.outage = None),
+        Fault::Clock { .. } => skew_clock(testbed, node, 0),
+        Fault::Weather => testbed.links(|links| links.weather = Weather::default()),
+        Fault::NameServer => testbed.rt.sim().names(|names| names.outage = None),
         Fault::SlowNetwork(..)
         | Fault::Lag
         | Fault::LinkCut
         | Fault::LinkCutOneWay
         | Fault::CutOffOneWay
         | Fault::CutOff
-        | Fault::Split => heal_links(bed),
+        | Fault::Split => heal_links(testbed),
         _ => {}
     }
 }
 
-pub(super) fn heal_links(bed: &Testbed) {
-    bed.tell("heal the network");
-    bed.links(|links| links.heal());
+/// Restores all network links that are cut, slow or lagging.
+pub(super) fn heal_links(testbed: &Testbed) {
+    testbed.tell("heal the network");
+    testbed.links(|links| links.heal());
 }
 
-/// Ends all faults that last, but for wrong clocks.
-pub(super) fn heal(bed: &Testbed) {
-    heal_links(bed);
-    bed.links(|links| links.weather = Weather::default());
-    bed.rt.sim().names(|names| names.outage = None);
-    for node in bed.nodes.iter() {
+/// Ends all lasting faults, except for wrong clocks.
+pub(super) fn heal/*>heal_all_faults*/(testbed: &Testbed) {
+    heal_links(testbed);
+    testbed.links(|links| links.weather = Weather::default());
+    testbed.rt.sim().names(|names| names.outage = None);
+    for node in testbed.nodes.iter() {
         node.setup.with(|setup| setup.cures += 1);
         node.host.disk(|disk| {
             disk.faults = DiskFaults {
@@ -202,154 +226,168 @@ pub(super) fn heal(bed: &Testbed) {
     }
 }
 
-pub(super) fn cut_off(bed: &Testbed, side: &[Node]) {
+/// Cuts all links between the nodes in `side` and the other nodes.
+pub(super) fn cut_off(testbed: &Testbed, side: &[Node]) {
     let side: Vec<usize> = side.iter().map(|node| node.host.index()).collect();
-    bed.tell(format!("cut off {side:?}"));
-    bed.harm.with(|harm| harm.cuts += 1);
-    bed.links(|links| links.split(bed.nodes.len(), &side));
+    testbed.tell(format!("cut off {side:?}"));
+    testbed.harm.with(|counts| counts.cuts += 1);
+    testbed.links(|links| links.split(testbed.nodes.len(), &side));
 }
 
-fn destroy(bed: &dyn Checker, node: &Node, damage: Damage<'_>) {
-    bed.damage(node, damage, &|| {
-        bed.tell(format!("node {} loses: {damage:?}", node.id));
+/// Applies `damage` to the node and counts it, if the workload's fault model allows it.
+fn destroy(testbed: &dyn Checker, node: &Node, damage: Damage<'_>) {
+    testbed.damage(node, damage, &|| {
+        testbed.tell(format!("node {} loses: {damage:?}", node.id));
         match damage {
             Damage::Process => {
-                bed.harm.with(|harm| harm.kills += 1);
+                testbed.harm.with(|counts| counts.kills += 1);
                 node.kill();
             }
             Damage::Unflushed => {
-                bed.harm.with(|harm| harm.power_losses += 1);
+                testbed.harm.with(|counts| counts.power_losses += 1);
                 node.lose_power();
             }
             Damage::Disk => {
-                bed.harm.with(|harm| harm.lost_disks += 1);
+                testbed.harm.with(|counts| counts.lost_disks += 1);
                 node.kill();
                 node.replace_disk();
             }
-            // A kill may have ended a removal of the same file.
+            // The file may be gone already: a kill may have completed its removal.
             Damage::File(path) => drop(node.host.disk(|disk| disk.delete(path))),
             Damage::Bit(path, position) => {
-                bed.harm.with(|harm| harm.flips += 1);
-                let mask = 1 << bed.below(8);
+                testbed.harm.with(|counts| counts.flips += 1);
+                let mask = 1 << testbed.below(8);
                 node.host.disk(|disk| disk.flip(path, position, mask));
             }
         }
     });
 }
 
-/// With their lengths, sorted by path.
-pub(super) fn files(node: &Node, ending: &str) -> Vec<(PathBuf, u64)> {
+/// Returns the path and the length of each of the node's files with this extension, sorted by path.
+pub(super) fn files/*>files_with_extension*/(node: &Node, extension: &str) -> Vec<(PathBuf, u64)> {
     let mut files = node.host.disk(|disk| disk.files());
-    files.retain(|(path, _)| path.extension().is_some_and(|its| its == ending));
+    files.retain(|(path, _)| path.extension().is_some_and(|actual| actual == extension));
     files
 }
 
-/// The node may go on running, unless it is a journal.
-fn lose_file(bed: &dyn Checker, node: &Node) {
-    let ending = bed.one_of(["log", "log", "log", "map", "map", "map", "journal"]);
-    let aside = bed.pick(&files(node, "aside")).filter(|_| bed.chance(700));
-    let Some((mut path, _)) = aside.or_else(|| bed.pick(&files(node, ending))) else {
+/// Deletes a random file of a log, or the directory of a journal. Only for a journal is the node
+/// killed first.
+fn lose_file/*>delete_random_file*/(testbed: &dyn Checker, node: &Node) {
+    let extension = testbed.one_of(["log", "log", "log", "map", "map", "map", "journal"]);
+    let aside = testbed.pick(&files(node, "aside")).filter(|_| testbed.chance(700));
+    let Some((mut path, _)) = aside.or_else(|| testbed.pick(&files(node, extension))) else {
         return;
     };
-    if path.extension().is_some_and(|its| its == "journal") {
-        destroy(bed, node, Damage::Process);
+    if path.extension().is_some_and(|actual| actual == "journal") {
+        destroy(testbed, node, Damage::Process);
         path.pop();
     }
-    destroy(bed, node, Damage::File(&path));
+    destroy(testbed, node, Damage::File(&path));
 }
 
-/// Half of the flips hit the newest segment of a log, where the journal and the segment meet.
-fn flip(bed: &dyn Checker, node: &Node) {
-    let mut files = files(node, bed.one_of(["log", "log", "log", "log", "map"]));
+/// Flips one bit in a segment or a map. Half of the flips hit the newest segment of a log, where
+/// the journal and the segment meet.
+fn flip/*>flip_random_bit*/(testbed: &dyn Checker, node: &Node) {
+    let mut files = files(node, testbed.one_of(["log", "log", "log", "log", "map"]));
     files.retain(|(_, bytes)| *bytes > 0);
-    if bed.chance(500) {
+    if testbed.chance(500) {
+        // Keep only the last file of each directory.
         files.reverse();
-        files.dedup_by(|one, other| one.0.parent() == other.0.parent());
+        files.dedup_by(|file, previous| file.0.parent() == previous.0.parent());
     }
-    // Each byte is as likely.
-    let mut position = bed.below(files.iter().map(|(_, bytes)| bytes).sum::<u64>().max(1));
+    // All bytes are equally likely, whatever the size of their file.
+    let mut position = testbed.below(files.iter().map(|(_, bytes)| bytes).sum::<u64>().max(1));
     for (path, bytes) in files {
         if position < bytes {
-            return destroy(bed, node, Damage::Bit(&path, position));
+            return destroy(testbed, node, Damage::Bit(&path, position));
         }
         position -= bytes;
     }
 }
 
-fn set_clock(bed: &Testbed, node: &Node, days_max: i64) {
-    let any = |most: i64| bed.below(2 * most as u64) as i64 - most;
-    let week = 8 * DAY_MS;
-    let far = any(days_max * DAY_MS);
-    let skew_ms = bed.one_of([
+/// Skews the node's wall clock at random: none, seconds, up to an hour, up to `days_max` days,
+/// or eight days.
+fn set_clock/*>jump_clock*/(testbed: &Testbed, node: &Node, days_max: i64) {
+    let random_skew = |max: i64| testbed.below(2 * max as u64) as i64 - max;
+    let over_a_week = 8 * DAY_MS;
+    let far = random_skew(days_max * DAY_MS);
+    let skew_ms = testbed.one_of([
         0,
-        any(10_000),
-        any(DAY_MS / 24),
+        random_skew(10_000),
+        random_skew(HOUR_MS),
         far,
-        week,
-        week,
-        -week,
-        -week,
+        over_a_week,
+        over_a_week,
+        -over_a_week,
+        -over_a_week,
     ]);
-    skew_clock(bed, node, skew_ms);
+    skew_clock(testbed, node, skew_ms);
 }
 
-fn skew_clock(bed: &Testbed, node: &Node, skew_ms: i64) {
-    let side = if skew_ms < 0 { "behind" } else { "ahead" };
-    bed.tell(format!(
-        "the clock of {} is {} h {side}",
+/// Sets the node's wall clock `skew_ms` ahead of the true time, or behind it if negative.
+fn skew_clock(testbed: &Testbed, node: &Node, skew_ms: i64) {
+    let direction = if skew_ms < 0 { "behind" } else { "ahead" };
+    testbed.tell(format!(
+        "the clock of {} is {} h {direction}",
         node.id,
-        skew_ms.abs() / 3_600_000
+        skew_ms.abs() / HOUR_MS
     ));
-    bed.harm.with(|harm| harm.jumps += 1);
+    testbed.harm.with(|counts| counts.jumps += 1);
     node.host.set_wall_skew(skew_ms);
     node.setup.with(|setup| setup.skew_ms = skew_ms);
 }
 
-fn repeat(bed: &Testbed, node: &Node, every_ms: u64, what: impl Fn(&Node) + 'static) {
-    let cures = |node: &Node| node.setup.with(|setup| setup.cures);
-    let (bed, node, before) = (bed.clone(), node.clone(), cures(node));
-    bed.rt.clone().spawn(async move {
-        while cures(&node) == before {
-            what(&node);
-            bed.sleep_ms(every_ms).await;
+/// Spawns a task that calls `action` at each interval, until the node's faults are healed.
+fn repeat/*>repeat_until_healed*/(testbed: &Testbed, node: &Node, interval_ms: u64, action: impl Fn(&Node) + 'static) {
+    let heal_count = |node: &Node| node.setup.with(|setup| setup.cures);
+        let testbed = testbed.clone();
+        let node = node.clone();
+        let initial_count = heal_count(&node);
+    testbed.rt.clone().spawn(async move {
+        while heal_count(&node) == initial_count {
+            action(&node);
+            testbed.sleep_ms(interval_ms).await;
         }
     });
 }
 
-fn harm_links(bed: &Testbed, node: &Node, fault: Fault) {
-    let mut peers = Vec::from_iter(bed.others(node).iter().map(|other| other.host.index()));
-    let is_of_all = matches!(fault, Fault::CutOff | Fault::CutOffOneWay)
-        || fault == Fault::Lag && bed.chance(300);
-    if !is_of_all {
-        peers = Vec::from_iter(bed.pick(&peers));
+/// Cuts, delays or resets the links between `node` and one or all of its peers, as `fault`
+/// specifies.
+fn harm_links/*>inject_link_fault*/(testbed: &Testbed, node: &Node, fault: Fault) {
+    let mut peers = Vec::from_iter(testbed.others(node).iter().map(|other| other.host.index()));
+    let affects_all_peers = matches!(fault, Fault::CutOff | Fault::CutOffOneWay)
+        || fault == Fault::Lag && testbed.chance(300);
+    if !affects_all_peers {
+        peers = Vec::from_iter(testbed.pick(&peers));
     }
-    let own = node.host.index();
-    let is_outwards = bed.chance(500);
-    let lag = Duration::from_millis(100 + bed.below(900));
-    bed.tell(format!("{fault:?} of {own} and {peers:?}"));
-    bed.harm.with(|harm| harm.cuts += 1);
-    let cut = |from, to| bed.links(|links| links.cut(from, to));
+    let host = node.host.index();
+    let is_outgoing = testbed.chance(500);
+    let lag = Duration::from_millis(100 + testbed.below(900));
+    testbed.tell(format!("{fault:?} of {host} and {peers:?}"));
+    testbed.harm.with(|counts| counts.cuts += 1);
+    let cut = |from, to| testbed.links(|links| links.cut(from, to));
     for peer in peers {
         match fault {
-            Fault::Reset => bed.rt.sim().reset_streams(own, peer),
-            Fault::Lag => bed.links(|links| links.lag(peer, own, lag)),
+            Fault::Reset => testbed.rt.sim().reset_streams(host, peer),
+            Fault::Lag => testbed.links(|links| links.lag(peer, host, lag)),
             Fault::LinkCut | Fault::CutOff => {
-                cut(own, peer);
-                cut(peer, own);
+                cut(host, peer);
+                cut(peer, host);
             }
-            _ if is_outwards => cut(own, peer),
-            _ => cut(peer, own),
+            _ if is_outgoing => cut(host, peer),
+            _ => cut(peer, host),
         }
     }
 }
 
-fn change_weather(bed: &Testbed) {
+/// Draws new rates of lost, duplicated and delayed packets for the whole network.
+fn change_weather/*>degrade_network*/(testbed: &Testbed) {
     let weather = Weather {
-        lost: bed.one_of([0, 10, 50, 200]),
-        doubled: bed.one_of([0, 10, 100]),
-        late: bed.one_of([0, 20, 100]),
-        delay_us_max: bed.one_of([300, 3_000, 30_000]),
+        lost: testbed.one_of([0, 10, 50, 200]),
+        doubled: testbed.one_of([0, 10, 100]),
+        late: testbed.one_of([0, 20, 100]),
+        delay_us_max: testbed.one_of([300, 3_000, 30_000]),
     };
-    bed.tell(format!("{weather:?}"));
-    bed.links(|links| links.weather = weather);
+    testbed.tell(format!("{weather:?}"));
+    testbed.links(|links| links.weather = weather);
 }

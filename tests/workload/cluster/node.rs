@@ -1,6 +1,7 @@
-//! A node of any workload: its command line, and what checkers ask of it.
+//! A simulated node as workloads use it: its command line, and the state that checkers inspect.
 //!
-//! Property: on a sound disk, a process exits only when it is stopped or removed, and a stop ends without an error.
+//! Property: on a healthy disk, a process exits only when it is stopped or removed, and a stop ends
+//! without an error.
 
 use std::ops::Deref;
 use std::path::Path;
@@ -17,55 +18,63 @@ use corelog_simkafka::{DIR, End, SimNode, Stage};
 use super::settings;
 use crate::BulkCounts;
 
-pub(super) type Handle = Broker;
+/// The handle to the broker on one core of a node.
+pub(super) type Handle/*>BrokerHandle*/ = Broker;
 
-/// How long the start of a lone node may take, in simulated time.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+/// How long a single-node cluster may take to start, in simulated time.
+const READY_WITHIN/*>READY_TIMEOUT*/: Duration = Duration::from_secs(60);
 
+/// A simulated node, with the configuration and the bookkeeping that outlast its processes. Clones
+/// refer to the same node.
 #[derive(Clone)]
-pub(super) struct Node {
+pub(super) struct Node/*>ClusterNode*/ {
     pub id: NodeId,
-    node: SimNode,
-    /// None draws small ones at each start.
-    pub log: Option<corelog_log::Options>,
-    /// The number of nodes, in a guarded workload.
-    guarded: Option<usize>,
+    node/*>sim_node*/: SimNode,
+    /// Fixed options for the log. With `None`, each start draws small ones.
+    pub log/*>log_options*/: Option<corelog_log::Options>,
+    /// The size of the cluster in a guarded workload, where no process may fail. `None` in other
+    /// workloads.
+    guarded/*>guarded_node_count*/: Option<usize>,
     pub setup: Shared<Setup>,
-    past: Shared<Past>,
+    past/*>lifecycle*/: Shared<Past>,
 }
 
-/// What the operator and the nemesis have done to the machine.
+/// The configuration of a node's host, which the operator and the nemesis change.
 #[derive(Default)]
-pub(super) struct Setup {
-    /// Its settings, as flags. Read at each start.
-    pub file: String,
+pub(super) struct Setup/*>NodeSetup*/ {
+    /// The node's settings as command-line flags, which are read at each start.
+    pub file/*>config_flags*/: String,
+    /// The number of cores that a restart uses.
     pub cores: u16,
+    /// How far the wall clock is ahead of the true time.
     pub skew_ms: i64,
-    /// Its logs settle as late as by default.
+    /// Whether the log uses the default `settle_bytes` instead of a small value.
     pub settles_late: bool,
-    /// How often its disk was replaced.
-    pub disk: u64,
-    /// A timer starts the node only if this is what it was when the timer was set.
-    pub turn: u64,
-    /// A fault that repeats goes on until this changes.
-    pub cures: u64,
+    /// How often the node's disk was replaced.
+    pub disk/*>disk_replacements*/: u64,
+    /// A counter that cancels delayed restarts: a timer starts the node only if the counter has not
+    /// changed since the timer was set.
+    pub turn/*>restart_token*/: u64,
+    /// How often the node's faults were healed. A repeating fault stops when this changes.
+    pub cures/*>heal_count*/: u64,
 }
 
-/// What outlasts a process.
+/// A node's membership, failures and counters across all of its processes.
 #[derive(Default)]
-struct Past {
-    /// The flags that name its cluster. None if the machine is spare.
-    place: Option<String>,
-    /// Without its disk, or what was not flushed there, until the others have sent it again.
-    is_wounded: bool,
-    /// How often it has left the cluster.
-    turns: u32,
-    /// The operator has asked to remove it.
+struct Past/*>NodeLifecycle*/ {
+    /// The flags that name the node and its cluster. `None` for a spare host.
+    place/*>membership_flags*/: Option<String>,
+    /// Whether the node has lost its disk or its unflushed writes, and is not yet repaired.
+    is_wounded/*>may_lack_data*/: bool,
+    /// How often the node has left the cluster.
+    turns/*>removal_count*/: u32,
+    /// Whether the operator has requested the node's removal.
     may_leave: bool,
-    /// It was removed, and has said to keep its directory.
-    is_to_be_kept: bool,
+    /// Whether the node was removed, and its exit message advised keeping the data directory.
+    is_to_be_kept/*>must_keep_directory*/: bool,
+    /// The bulk writes of the processes that have ended.
     bulk: BulkCounts,
-    /// The last words of the processes that have failed.
+    /// The exit messages of the processes that have failed.
     failures: Vec<String>,
 }
 
@@ -78,31 +87,34 @@ impl Deref for Node {
 }
 
 impl Past {
-    /// The disk of a node that was removed is emptied, and the machine is spare.
-    fn note_end(&mut self, host: &Host, stage: &Stage, is_guarded: bool) {
+    /// Records how a process has ended, and asserts that this exit was allowed. A removed node
+    /// becomes a spare host, and its disk is emptied unless it must be kept.
+    fn note_end/*>record_exit*/(&mut self, host: &Host, stage: &Stage, is_guarded: bool) {
         match stage {
-            Stage::Exited(Err(End::Failed(why))) => {
-                assert!(!is_guarded, "node {} exits: {why}", host.index());
-                self.failures.push(why.to_string());
+            Stage::Exited(Err(End::Failed(error))) => {
+                assert!(!is_guarded, "node {} exits: {error}", host.index());
+                self.failures.push(error.to_string());
             }
-            Stage::Exited(Err(End::Removed(words) | End::StaysRemoved(words))) => {
+            Stage::Exited(Err(End::Removed(message) | End::StaysRemoved(message))) => {
                 assert!(
                     self.may_leave,
                     "expelled: nobody has removed node {}",
                     host.index()
                 );
-                self.is_to_be_kept = !is_guarded && words.contains("corelog log salvage");
+                self.is_to_be_kept = !is_guarded && message.contains("corelog log salvage");
                 if !self.is_to_be_kept {
                     host.disk(|disk| disk.replace());
                 }
-                (self.place, self.is_wounded) = (None, false);
+                                self.place = None;
+                                self.is_wounded = false;
                 self.turns += 1;
             }
             _ => {}
         }
     }
 
-    fn bulk_with(&self, brokers: &[Broker]) -> BulkCounts {
+    /// Returns the bulk writes of the ended processes plus those of `brokers`.
+    fn bulk_with/*>total_bulk_counts*/(&self, brokers: &[Broker]) -> BulkCounts {
         let counts = brokers
             .iter()
             .map(|broker| BulkCounts::of(&broker.stats().log));
@@ -111,249 +123,263 @@ impl Past {
 }
 
 impl Node {
-    /// One of so many nodes, whose faults destroy nothing that was flushed but whole disks.
-    pub(super) fn guarded(host: Host, nodes: usize, file: String) -> Self {
-        let node = Self::new(host, Some(nodes), file);
+    /// Creates a node for a guarded workload, whose faults destroy flushed data only by replacing
+    /// an entire disk. Its processes must not fail.
+    pub(super) fn guarded(host: Host, node_count: usize, config_flags: String) -> Self {
+        let node = Self::new(host, Some(node_count), config_flags);
         node.expect_whole_journals();
         node
     }
 
-    pub(super) fn unguarded(host: Host, file: String) -> Self {
-        Self::new(host, None, file)
+    /// Creates a node whose processes may fail. [`Node::take_failures`] returns their errors.
+    pub(super) fn unguarded(host: Host, config_flags: String) -> Self {
+        Self::new(host, None, config_flags)
     }
 
-    /// The first hosts of a simulation are its nodes: their indexes are the nodes' ids.
-    fn new(host: Host, guarded: Option<usize>, file: String) -> Self {
-        let past = Shared::new(Past::default());
+    /// Creates a node whose id is the index of `host`. The nodes must be the first hosts of the
+    /// simulation.
+    fn new(host: Host, guarded_node_count: Option<usize>, config_flags: String) -> Self {
+        let lifecycle = Shared::new(Past::default());
         let node = Self {
             id: NodeId(host.index() as i32),
             node: SimNode::new(host.clone()),
-            guarded,
+            guarded: guarded_node_count,
             log: None,
             setup: Shared::new(Setup {
-                file,
+                file: config_flags,
                 cores: 1,
                 ..Setup::default()
             }),
-            past: past.clone(),
+            past: lifecycle.clone(),
         };
         node.watch_ends(move |stage, brokers| {
-            past.with(|past| {
-                past.bulk = past.bulk_with(brokers);
-                past.note_end(&host, stage, guarded.is_some());
+            lifecycle.with(|lifecycle| {
+                lifecycle.bulk = lifecycle.bulk_with(brokers);
+                lifecycle.note_end(&host, stage, guarded_node_count.is_some());
             })
         });
         node
     }
 
-    /// The last words of the processes that have failed since the last call.
+    /// Returns the exit messages of the processes that have failed since the last call.
     pub(super) fn take_failures(&self) -> Vec<String> {
-        self.past.with(|past| std::mem::take(&mut past.failures))
+        self.past.with(|lifecycle| std::mem::take(&mut lifecycle.failures))
     }
 
-    /// True once after a removed node has said to keep its directory. The caller takes its disk out.
-    pub(super) fn take_warning(&self) -> bool {
+    /// Returns `true` once after a removed node has advised keeping its data directory. The caller
+    /// then takes the disk out.
+    pub(super) fn take_warning/*>take_keep_directory_warning*/(&self) -> bool {
         self.past
-            .with(|past| std::mem::take(&mut past.is_to_be_kept))
+            .with(|lifecycle| std::mem::take(&mut lifecycle.is_to_be_kept))
     }
 
-    /// Tells its data directory from the ones before.
-    pub(super) fn directory(&self) -> u64 {
+    /// Returns a number that distinguishes the node's current data directory from its earlier ones.
+    pub(super) fn directory/*>directory_generation*/(&self) -> u64 {
         self.setup.with(|setup| setup.disk) + u64::from(self.turns())
     }
 
-    /// The cluster that its data directory belongs to.
-    pub(super) fn cluster(&self) -> Option<String> {
+    /// Returns the id of the cluster that the data directory belongs to.
+    pub(super) fn cluster/*>cluster_id*/(&self) -> Option<String> {
         Some(self.stored("node.json")?["cluster_id"].to_string())
     }
 
+    /// Returns whether the data directory belongs to no cluster.
     pub(super) fn is_blank(&self) -> bool {
         self.cluster().is_none()
     }
 
-    /// Some of its replicas have lost their state, and don't have it again yet.
+    /// Returns whether some of the node's replicas have lost their state and are not yet rebuilt.
     pub(super) fn lacks_state(&self) -> bool {
         self.brokers()
             .iter()
             .any(|broker| broker.stats().forgetful > 0)
     }
 
-    /// No timer of an earlier fault starts it.
-    pub(super) fn keep_down(&self) {
+    /// Keeps the timers of earlier faults from starting the node.
+    pub(super) fn keep_down/*>cancel_pending_restart*/(&self) {
         self.setup.with(|setup| setup.turn += 1);
     }
 
-    /// It is one, or is on its way in.
+    /// Returns whether the node is a member of the cluster, or is configured to join it.
     pub(super) fn is_member(&self) -> bool {
-        self.past.with(|past| past.place.is_some())
+        self.past.with(|lifecycle| lifecycle.place.is_some())
     }
 
-    /// Each start names these nodes from now on.
-    pub(super) fn join<'a>(&self, nodes: impl IntoIterator<Item = &'a Node>) {
-        let place = settings::place(self, nodes.into_iter().map(Deref::deref));
-        self.past.with(|past| past.place = Some(place));
+    /// Makes the node a member, whose later starts pass these nodes to `--join`.
+    pub(super) fn join/*>set_join_nodes*/<'a>(&self, nodes: impl IntoIterator<Item = &'a Node>) {
+        let membership_flags = settings::place(self, nodes.into_iter().map(Deref::deref));
+        self.past.with(|lifecycle| lifecycle.place = Some(membership_flags));
     }
 
-    /// How often it has left the cluster.
-    pub(super) fn turns(&self) -> u32 {
-        self.past.with(|past| past.turns)
+    /// Returns how often the node has left the cluster.
+    pub(super) fn turns/*>removal_count*/(&self) -> u32 {
+        self.past.with(|lifecycle| lifecycle.turns)
     }
 
+    /// Notes that the operator is removing the node, so that its exit is not a violation.
     pub(super) fn allow_to_leave(&self) {
-        self.past.with(|past| past.may_leave = true);
+        self.past.with(|lifecycle| lifecycle.may_leave = true);
     }
 
-    /// Of all its processes so far.
+    /// Returns the bulk writes of all of the node's processes so far.
     pub(super) fn bulk_counts(&self) -> BulkCounts {
-        self.past.with(|past| past.bulk_with(&self.brokers()))
+        self.past.with(|lifecycle| lifecycle.bulk_with(&self.brokers()))
     }
 
+    /// Returns whether the node handles requests, which it still does while it is stopping.
     pub(super) fn is_serving(&self) -> bool {
         matches!(self.stage(), Stage::Serving | Stage::Stopping)
     }
 
-    /// Its process ends with what was not flushed.
+    /// Cuts the power, which ends the process and may lose unflushed writes.
     pub(super) fn lose_power(&self) {
         self.node.lose_power();
-        self.past.with(|past| past.is_wounded = true);
+        self.past.with(|lifecycle| lifecycle.is_wounded = true);
     }
 
-    /// Its process has ended: the next one finds an empty disk.
+    /// Replaces the disk with an empty one. The process must have ended.
     pub(super) fn replace_disk(&self) {
         self.host.disk(|disk| disk.replace());
         self.setup.with(|setup| setup.disk += 1);
-        self.past.with(|past| past.is_wounded = true);
+        self.past.with(|lifecycle| lifecycle.is_wounded = true);
     }
 
-    /// Whether it may lack what it has acknowledged.
-    pub(super) fn is_wounded(&self) -> bool {
+    /// Returns whether the node may lack records that it has acknowledged. That holds from a power
+    /// loss or a disk loss until its repair.
+    pub(super) fn is_wounded/*>may_lack_data*/(&self) -> bool {
         let is_repaired = self.is_serving() && !self.lacks_state();
-        self.past.with(|past| {
-            past.is_wounded &= !is_repaired;
-            past.is_wounded
+        self.past.with(|lifecycle| {
+            lifecycle.is_wounded &= !is_repaired;
+            lifecycle.is_wounded
         })
     }
 
-    /// Starts the process, unless it runs or the machine is spare. `driver` watches that a lone node gets ready.
+    /// Starts the process, unless it is running or the host is spare. For a guarded single node, a
+    /// task on `driver` asserts that it gets ready in time.
     pub(super) fn start(&self, cores: u16, driver: &Runtime) {
-        let place = self.past.with(|past| past.place.clone());
-        let Some(place) = place.filter(|_| !self.is_running()) else {
+        let membership_flags = self.past.with(|lifecycle| lifecycle.place.clone());
+        let Some(membership_flags) = membership_flags.filter(|_| !self.is_running()) else {
             return;
         };
-        let file = self.setup.with(|setup| {
-            (setup.cores, setup.turn) = (cores, setup.turn + 1);
+        let config_flags = self.setup.with(|setup| {
+                        setup.cores = cores;
+                        setup.turn += 1;
             setup.file.clone()
         });
         let random = &mut Random::new(driver.random());
-        let log = match self.guarded {
-            Some(nodes) => settings::log(random, nodes),
+        let log_options = match self.guarded {
+            Some(node_count) => settings::log(random, node_count),
             None if self.setup.with(|setup| setup.settles_late) => corelog_log::Options {
                 settle_bytes: corelog_log::Options::default().settle_bytes,
                 ..settings::eager_log(random)
             },
             None => settings::eager_log(random),
         };
-        let flags = format!("{place} --cores {cores} {file}");
-        self.serve(&flags, self.log.clone().unwrap_or(log));
+        let flags = format!("{membership_flags} --cores {cores} {config_flags}");
+        self.serve(&flags, self.log.clone().unwrap_or(log_options));
         if self.guarded == Some(1) {
             let node = self.clone();
-            let life = self.life();
-            let late = driver.sleep(READY_WITHIN);
+            let generation = self.life();
+            let deadline = driver.sleep(READY_WITHIN);
             driver.spawn(async move {
-                late.await;
-                let is_late = node.life() == life && node.stage() == Stage::Starting;
+                deadline.await;
+                let is_late = node.life() == generation && node.stage() == Stage::Starting;
                 assert!(!is_late, "node {} does not get ready", node.id);
             });
         }
     }
 
-    /// Starts it on as many cores as before.
+    /// Starts the process with as many cores as before, unless it is running.
     pub(super) fn restart(&self, driver: &Runtime) {
         self.start(self.setup.with(|setup| setup.cores), driver);
     }
 
+    /// Returns whether the node is serving and not yet stopping.
     pub(super) fn may_stop(&self) -> bool {
         self.stage() == Stage::Serving
     }
 
-    /// By SIGTERM. False if something else has ended the process first.
+    /// Stops the process by SIGTERM, and waits for its exit. Returns `false` if it was not serving,
+    /// or something else ended it first.
     pub(super) async fn stop(&self, driver: &Runtime) -> bool {
         if !self.may_stop() {
             return false;
         }
-        let life = self.life();
+        let generation = self.life();
         self.terminate();
-        while self.last_moment_of(life).is_none() {
+        while self.last_moment_of(generation).is_none() {
             driver.sleep(Duration::from_millis(1)).await;
         }
-        self.life() == life && self.stage() == Stage::Exited(Ok(()))
+        self.life() == generation && self.stage() == Stage::Exited(Ok(()))
     }
 
     /// Waits until the node serves, if it is a member.
-    pub(super) async fn ready(&self, client: &Runtime) {
+    pub(super) async fn ready/*>wait_until_ready*/(&self, client_rt: &Runtime) {
         while self.is_member() && !self.is_serving() {
-            client.sleep(Duration::from_millis(10)).await;
+            client_rt.sleep(Duration::from_millis(10)).await;
         }
     }
 
-    /// How the cluster is, as each core of this node has heard.
+    /// Returns the cluster's health as each core of this node sees it.
     pub(super) fn health(&self) -> Vec<ClusterHealth> {
         self.brokers().iter().map(Broker::health).collect()
     }
 
-    /// Of compaction since it was started.
-    pub(super) fn passes(&self) -> u64 {
-        let stats = |broker: &Handle| broker.stats().log.compaction.passes;
-        self.brokers().iter().map(stats).sum()
+    /// Returns the number of compaction passes since the process started.
+    pub(super) fn passes/*>compaction_passes*/(&self) -> u64 {
+        let passes = |broker: &Handle| broker.stats().log.compaction.passes;
+        self.brokers().iter().map(passes).sum()
     }
 
-    /// Waits until every core knows that each partition has its leader and all its copies.
-    pub(super) async fn hears_that_all_is_well(&self, client: &Runtime) {
-        let is_well = |health: &ClusterHealth| {
-            let lacks = health.leaderless + health.under_replicated;
-            lacks == 0 && health.nodes.iter().all(|node| node.is_reachable)
+    /// Waits until every core reports that all nodes are reachable, and that no partition is
+    /// offline or under-replicated.
+    pub(super) async fn hears_that_all_is_well/*>wait_for_healthy_cluster*/(&self, client_rt: &Runtime) {
+        let is_healthy = |health: &ClusterHealth| {
+            let unhealthy_partitions = health.leaderless + health.under_replicated;
+            unhealthy_partitions == 0 && health.nodes.iter().all(|node| node.is_reachable)
         };
-        while !self.health().iter().all(is_well) {
-            client.sleep(Duration::from_millis(10)).await;
+        while !self.health().iter().all(is_healthy) {
+            client_rt.sleep(Duration::from_millis(10)).await;
         }
     }
 
-    /// Waits until its disk has all records again as they were written.
-    pub(super) async fn is_mended(&self, client: &Runtime) {
+    /// Waits until a verification of the disk finds no corrupt records in any segment.
+    pub(super) async fn is_mended/*>wait_for_intact_segments*/(&self, client_rt: &Runtime) {
         let rt = self.host.runtime(CoreId(0));
         loop {
-            let found = verify(&rt, Path::new(DIR)).await;
-            // Files that are written to meanwhile may be gone, or look torn.
-            let is_lost = |found: &Finding| {
-                let is_segment = found.path.extension().is_some_and(|end| end == "log");
-                is_segment && found.offsets.is_some()
+            let findings = verify(&rt, Path::new(DIR)).await;
+            // The node keeps running, so files may vanish or look torn during the verification.
+            let has_corrupt_records = |finding: &Finding| {
+                let is_segment = finding.path.extension().is_some_and(|extension| extension == "log");
+                is_segment && finding.offsets.is_some()
             };
-            if found.is_ok_and(|found| !found.iter().any(is_lost)) {
+            if findings.is_ok_and(|findings| !findings.iter().any(has_corrupt_records)) {
                 return;
             }
-            client.sleep(Duration::from_secs(1)).await;
+            client_rt.sleep(Duration::from_secs(1)).await;
         }
     }
 
-    /// The broker of some core, if the node serves.
-    pub(super) fn broker(&self, random: u64) -> Option<Handle> {
+    /// Returns the broker of core `core_choice` modulo the number of cores, or `None` if the node
+    /// is not serving.
+    pub(super) fn broker(&self, core_choice: u64) -> Option<Handle> {
         let mut brokers = self.is_serving().then(|| self.brokers())?;
-        Some(brokers.swap_remove((random % brokers.len() as u64) as usize))
+        Some(brokers.swap_remove((core_choice % brokers.len() as u64) as usize))
     }
 
-    /// A client's call: runs on a core of this node. None if the node is down, dies meanwhile, or
-    /// does not answer in time.
+    /// Runs `request` on a random core of this node, without a network connection. Returns `None`
+    /// if the node is down, dies meanwhile, or does not respond in time.
     pub(super) async fn call<T: 'static, F>(
         &self,
-        client: &Runtime,
-        limit: Duration,
-        ask: impl FnOnce(Handle) -> F,
+        client_rt: &Runtime,
+        time_limit: Duration,
+        request: impl FnOnce(Handle) -> F,
     ) -> Option<T>
     where
         F: Future<Output = T> + 'static,
     {
-        let broker = self.broker(client.random())?;
-        let answer = on(&broker.runtime().clone(), ask(broker));
-        timeout(client, limit, answer).await.ok().flatten()
+        let broker = self.broker(client_rt.random())?;
+        let response = on(&broker.runtime().clone(), request(broker));
+        timeout(client_rt, time_limit, response).await.ok().flatten()
     }
 }

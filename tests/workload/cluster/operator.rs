@@ -1,4 +1,4 @@
-//! What a person does to a cluster: start and stop processes, and run commands.
+//! The actions of a cluster's operator: starting and stopping processes, and running commands.
 
 use std::time::Duration;
 
@@ -8,86 +8,93 @@ use corelog_simkafka::{Command, NodeWish, Terminal};
 use super::node::Node;
 use super::testbed::Testbed;
 
-/// A stop that takes longer ends with a kill, as under systemd.
-const STOP_WITHIN: Duration = Duration::from_secs(10);
+/// The time after which a stopping process is killed, as under systemd.
+const STOP_WITHIN/*>STOP_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// Commands that name this node as their bootstrap server.
-pub(super) fn terminal(bed: &Testbed, node: &Node) -> Terminal {
-    Terminal::new(&bed.rt, node.address())
+/// Returns a terminal whose commands use `node` as their bootstrap server.
+pub(super) fn terminal(testbed: &Testbed, node: &Node) -> Terminal {
+    Terminal::new(&testbed.rt, node.address())
 }
 
-pub(super) fn any_terminal(bed: &Testbed) -> Terminal {
-    terminal(bed, bed.any_serving().as_ref().unwrap_or(&bed.nodes[0]))
+/// Returns a terminal that bootstraps from a random serving node, or from node 0 if none is
+/// serving.
+pub(super) fn any_terminal(testbed: &Testbed) -> Terminal {
+    terminal(testbed, testbed.any_serving().as_ref().unwrap_or(&testbed.nodes[0]))
 }
 
-/// True if the command succeeds. Otherwise its change may still happen.
-pub(super) async fn run(bed: &Testbed, command: Command) -> bool {
-    bed.tell(format!("{command:?}"));
-    let done = any_terminal(bed).run(command).await;
-    done.map_err(|why| bed.tell(format!("  not done: {why}")))
+/// Runs a command against a random node, and returns whether it succeeded. A failed command may
+/// still take effect.
+pub(super) async fn run/*>run_command*/(testbed: &Testbed, command: Command) -> bool {
+    testbed.tell(format!("{command:?}"));
+    let result = any_terminal(testbed).run(command).await;
+    result.map_err(|error| testbed.tell(format!("  failed: {error}")))
         .is_ok()
 }
 
-/// By its usual command line. In so many of a thousand starts, it gets another number of cores.
-pub(super) fn start(bed: &Testbed, node: &Node, resizes: u64) {
+/// Starts a member that is not running. With a chance of `resize_per_mille`, it gets a newly drawn
+/// number of cores.
+pub(super) fn start/*>start_node*/(testbed: &Testbed, node: &Node, resize_per_mille: u64) {
     if node.is_member() && !node.is_running() {
-        bed.tell(format!("start {}", node.id));
-        if bed.chance(resizes) {
-            node.start(1 + bed.below(3) as u16, &bed.rt)
+        testbed.tell(format!("start {}", node.id));
+        if testbed.chance(resize_per_mille) {
+            node.start(1 + testbed.below(3) as u16, &testbed.rt)
         } else {
-            node.restart(&bed.rt)
+            node.restart(&testbed.rt)
         }
     }
 }
 
-/// `systemctl stop`.
-pub(super) async fn stop(bed: &Testbed, node: &Node) {
-    bed.tell(format!("stop {}", node.id));
-    let life = node.life();
+/// Stops a node as `systemctl stop` does: by SIGTERM, and by a kill after [`STOP_WITHIN`].
+pub(super) async fn stop/*>stop_node*/(testbed: &Testbed, node: &Node) {
+    testbed.tell(format!("stop {}", node.id));
+    let generation = node.life();
     node.terminate();
-    let has_ended = || !node.is_running() || node.life() != life;
-    if !bed.wait_until(STOP_WITHIN, has_ended).await {
+    let has_ended = || !node.is_running() || node.life() != generation;
+    if !testbed.wait_until(STOP_WITHIN, has_ended).await {
         node.kill();
     }
 }
 
-/// Starts a blank machine with `--join` and the names of all others.
-pub(super) fn add_node(bed: &Testbed, node: &Node, resizes: u64) {
-    bed.tell(format!("add {}", node.id));
-    node.join(&bed.others(node));
-    start(bed, node, resizes);
+/// Starts a spare host with `--join` and the names of all other nodes.
+pub(super) fn add_node(testbed: &Testbed, node: &Node, resize_per_mille: u64) {
+    testbed.tell(format!("add {}", node.id));
+    node.join(&testbed.others(node));
+    start(testbed, node, resize_per_mille);
 }
 
-/// The documented steps that make a cluster smaller. So many nodes are `left` afterwards.
-pub(super) async fn remove_node(bed: &Testbed, node: &Node, left: usize) {
+/// Drains and removes a node by the documented steps. The cluster has `remaining_nodes` nodes
+/// afterwards.
+pub(super) async fn remove_node(testbed: &Testbed, node: &Node, remaining_nodes: usize) {
     node.allow_to_leave();
-    drain(bed, node.id, left).await;
-    run(bed, Command::SetNode(node.id, NodeWish::Removed)).await;
+    drain(testbed, node.id, remaining_nodes).await;
+    run(testbed, Command::SetNode(node.id, NodeWish::Removed)).await;
 }
 
-/// Topics with more replicas than nodes are `left` get fewer.
-pub(super) async fn drain(bed: &Testbed, node: NodeId, left: usize) {
-    // First, or the cluster gives the internal topics their replicas back at once.
-    run(bed, Command::SetNode(node, NodeWish::Drained)).await;
-    let larger = any_terminal(bed)
-        .topics_above(left)
+/// Drains a node, and lowers each replication factor that exceeds `remaining_nodes`.
+pub(super) async fn drain(testbed: &Testbed, node: NodeId, remaining_nodes: usize) {
+    // Drain first. Otherwise the cluster restores the replicas of the internal topics at once.
+    run(testbed, Command::SetNode(node, NodeWish::Drained)).await;
+    let topics = any_terminal(testbed)
+        .topics_above(remaining_nodes)
         .await
         .unwrap_or_default();
-    if !larger.is_empty() && left > 0 {
-        run(bed, Command::SetReplicas(larger, left as u16)).await;
+    if !topics.is_empty() && remaining_nodes > 0 {
+        run(testbed, Command::SetReplicas(topics, remaining_nodes as u16)).await;
     }
 }
 
-/// Names `replicas_min` to three of these nodes for a partition, or cancels its move.
+/// Reassigns a partition to between `replicas_min` and three random `candidates`. Sometimes cancels
+/// its reassignment instead.
 pub(super) async fn reassign(
-    bed: &Testbed,
-    (topic, index): (&'static str, i32),
-    among: &[Node],
+    testbed: &Testbed,
+        topic: &'static str,
+        partition: i32,
+    candidates: &[Node],
     replicas_min: u64,
 ) {
-    let mut left = Vec::from_iter(among.iter().map(|node| node.id));
-    let count = (replicas_min + bed.below(4 - replicas_min)).min(left.len() as u64);
-    let nodes = (0..count).map(|_| left.swap_remove(bed.below(left.len() as u64) as usize));
-    let nodes = bed.chance(850).then(|| nodes.collect());
-    run(bed, Command::Reassign(topic, index, nodes)).await;
+    let mut unused = Vec::from_iter(candidates.iter().map(|node| node.id));
+    let count = (replicas_min + testbed.below(4 - replicas_min)).min(unused.len() as u64);
+    let nodes = (0..count).map(|_| unused.swap_remove(testbed.below(unused.len() as u64) as usize));
+    let nodes = testbed.chance(850).then(|| nodes.collect());
+    run(testbed, Command::Reassign(topic, partition, nodes)).await;
 }

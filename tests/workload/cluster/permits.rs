@@ -1,7 +1,7 @@
-//! Nodes that would delete by what only they believe: a setting that was lifted, or a wrong clock.
+//! Scenarios in which a node could delete records because of an outdated setting or a wrong clock.
 //!
-//! Property: no record goes that the committed settings and a majority of the clocks would keep. Records that these
-//! don't keep do go.
+//! Property: no record is deleted that the committed settings and a majority of the clocks would
+//! keep. All other records are deleted.
 
 use std::time::Duration;
 
@@ -21,63 +21,75 @@ use super::run::{Cluster, HEALED_WITHIN, Setting};
 use crate::batch::{Kind, value_batch};
 
 const TOPIC: &str = "kept";
-/// A leader looks once a second whether a segment is old. So each batch comes into a segment of its own.
-const WRITE_EVERY: Duration = Duration::from_secs(2);
-/// Until upkeep has done what it does.
-const UPKEEP: Duration = Duration::from_secs(20);
-/// No record goes by its age within `log.retention.check.interval.ms` of a start, or a quarter longer.
-const FRESH: Duration = Duration::from_secs(400);
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The pause between two batches. A leader checks the age of a segment once per second, so each
+/// batch goes into a new segment.
+const WRITE_EVERY/*>WRITE_INTERVAL*/: Duration = Duration::from_secs(2);
+/// The time for retention and compaction to finish their work.
+const UPKEEP/*>CLEANUP_WAIT*/: Duration = Duration::from_secs(20);
+/// The time from a start until retention by age has certainly run. Its first check comes after
+/// `log.retention.check.interval.ms`, or up to a quarter later.
+const FRESH/*>FIRST_RETENTION_CHECK_WAIT*/: Duration = Duration::from_secs(400);
+const PATIENCE/*>REQUEST_TIMEOUT*/: Duration = Duration::from_secs(10);
 const DAY_MS: i64 = 86_400_000;
+/// The disk space that other programs must use for a node to be low on space.
+const FOREIGN_BYTES: u64 = 1 << 44;
 
-/// Why a node could delete too much.
+/// A situation in which a node could delete too much.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Delusion {
+pub enum Delusion/*>DeletionHazard*/ {
     /// Two of three replicas are cut off from the controller quorum while a limit is lifted.
     CutOff(Cleanup),
-    /// They start before the controller quorum, some time after a limit was lifted.
+    /// Two of three replicas start before the controller quorum, some time after a limit was
+    /// lifted.
     EarlyStart(Cleanup),
     /// The leader starts with its clock eight days ahead.
-    Clock,
+    Clock/*>ClockAhead*/,
 }
 
+/// The mechanism that deletes records in a scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cleanup {
+pub enum Cleanup/*>CleanupKind*/ {
     Retention,
     Compaction,
 }
 
-/// What ends the wait of compaction.
+/// The event that makes compaction stop waiting for an absent replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WaitEnds {
-    ByTime,
-    /// The same under a leader that has never heard of the absent replica.
-    ByTimeAfterElection,
-    ByRoom,
+pub enum WaitEnds/*>CompactionWaitEnd*/ {
+    /// `delete.retention.ms` has passed.
+    ByTime/*>Timeout*/,
+    /// `delete.retention.ms` has passed under a new leader, which has had no contact with the
+    /// absent replica.
+    ByTimeAfterElection/*>TimeoutAfterElection*/,
+    ByRoom/*>LowDiskSpace*/,
 }
 
+/// Runs the scenario of `hazard`, and checks that the nodes delete only what the cluster permits.
+///
 /// # Panics
-/// If the property does not hold.
-pub fn permits(seed: u64, delusion: Delusion) {
-    match delusion {
-        Delusion::CutOff(cleanup) => run(seed, 5, async move |all| cut_off(all, cleanup).await),
+/// If a record is deleted too early, or not at all.
+pub fn permits/*>check_deletion_permits*/(seed: u64, hazard: Delusion) {
+    match hazard {
+        Delusion::CutOff(cleanup) => run(seed, 5, async move |cluster| cut_off(cluster, cleanup).await),
         Delusion::EarlyStart(cleanup) => {
-            run(seed, 5, async move |all| early_start(all, cleanup).await)
+            run(seed, 5, async move |cluster| early_start(cluster, cleanup).await)
         }
         Delusion::Clock => run(seed, 3, wrong_clock),
     }
 }
 
-async fn cut_off(cluster: &Cluster, cleanup: Cleanup) {
+/// Checks that two replicas delete nothing while they are cut off from the controller quorum, which
+/// lifts the topic's limit.
+async fn cut_off/*>check_cut_off_replicas*/(cluster: &Cluster, cleanup: Cleanup) {
     let topic = Topic::limited(cluster, cleanup).await;
     cluster.rt.sim().links(|links| {
-        for (one, other) in (0..2).flat_map(|one| (2..5).map(move |other| (one, other))) {
-            links.cut(one, other);
-            links.cut(other, one);
+        for (isolated, other) in (0..2).flat_map(|isolated| (2..5).map(move |other| (isolated, other))) {
+            links.cut(isolated, other);
+            links.cut(other, isolated);
         }
     });
     topic.alter(&cluster.nodes[3], cleanup.lifted()).await;
-    let before = topic.deleted().await;
+    let deleted_before = topic.deleted().await;
     topic.write(5).await;
     let part = TrimPart {
         key: topic.key,
@@ -89,12 +101,15 @@ async fn cut_off(cluster: &Cluster, cleanup: Cleanup) {
     cluster.rt.sleep(UPKEEP).await;
     cluster.rt.sim().links(|links| links.heal());
     cluster.rt.sleep(UPKEEP).await;
-    assert_eq!(topic.deleted().await, before);
+    assert_eq!(topic.deleted().await, deleted_before);
 }
 
-async fn early_start(cluster: &Cluster, cleanup: Cleanup) {
+/// Checks that two replicas that start before the controller quorum don't apply a limit that was
+/// lifted.
+async fn early_start/*>check_early_start*/(cluster: &Cluster, cleanup: Cleanup) {
     let topic = Topic::limited(cluster, cleanup).await;
-    // A start replays the metadata up to where an earlier one has settled it.
+    // A start replays the metadata as far as an earlier process has settled it. So restart each
+    // node while the limit is set.
     for node in &cluster.nodes {
         assert!(node.stop(&cluster.rt).await);
         node.start(2, &cluster.rt);
@@ -107,27 +122,27 @@ async fn early_start(cluster: &Cluster, cleanup: Cleanup) {
     for node in &cluster.nodes {
         assert!(node.stop(&cluster.rt).await);
     }
-    for some in [&cluster.nodes[..2], &cluster.nodes[2..]] {
-        some.iter().for_each(|node| node.start(2, &cluster.rt));
+    for nodes in [&cluster.nodes[..2], &cluster.nodes[2..]] {
+        nodes.iter().for_each(|node| node.start(2, &cluster.rt));
         cluster.rt.sleep(UPKEEP).await;
     }
     let compacted = 0;
     assert_eq!(topic.deleted().await, Deleted { start, compacted });
 }
 
-/// Compaction waits for a replica that is away until `delete.retention.ms` is over, or room is short. The replica is
-/// rebuilt afterwards.
+/// Checks that compaction waits for an absent replica until `delete.retention.ms` has passed or
+/// disk space is low, and that the replica is rebuilt afterwards.
 ///
 /// # Panics
 /// If that does not hold.
-pub fn compaction_without_a_replica(seed: u64, end: WaitEnds) {
+pub fn compaction_without_a_replica(seed: u64, wait_end: WaitEnds) {
     run(seed, 3, async move |cluster| {
         let topic = Topic::limited(cluster, Cleanup::Compaction).await;
         let leader = &cluster.nodes[0];
-        let away = &cluster.nodes[2];
+        let absent_node = &cluster.nodes[2];
         topic.alter(leader, ("delete.retention.ms", "60000")).await;
-        assert!(away.stop(&cluster.rt).await);
-        if end == WaitEnds::ByTimeAfterElection {
+        assert!(absent_node.stop(&cluster.rt).await);
+        if wait_end == WaitEnds::ByTimeAfterElection {
             assert!(leader.stop(&cluster.rt).await);
             leader.start(2, &cluster.rt);
             while leader.brokers().is_empty() {
@@ -135,34 +150,35 @@ pub fn compaction_without_a_replica(seed: u64, end: WaitEnds) {
             }
         }
         let before: Vec<u64> = cluster.nodes[..2].iter().map(compacted).collect();
-        let have_compacted = || [0, 1].map(|at| compacted(&cluster.nodes[at]) > before[at]);
+        let have_compacted = || [0, 1].map(|index| compacted(&cluster.nodes[index]) > before[index]);
         topic.write(5).await;
         cluster.rt.sleep(UPKEEP).await;
         assert_eq!(have_compacted(), [false; 2]);
-        match end {
+        match wait_end {
             // One wait and a few rounds of the cleaner. Two waits would take 120 s.
             WaitEnds::ByTime | WaitEnds::ByTimeAfterElection => {
                 cluster.rt.sleep(Duration::from_secs(85)).await
             }
             WaitEnds::ByRoom => {
                 for node in &cluster.nodes {
-                    node.host.disk(|disk| disk.faults.foreign_bytes = 1 << 44);
+                    node.host.disk(|disk| disk.faults.foreign_bytes = FOREIGN_BYTES);
                 }
                 topic.write(1).await;
                 cluster.rt.sleep(UPKEEP).await;
             }
         }
         assert_eq!(have_compacted(), [true; 2]);
-        away.start(2, &cluster.rt);
+        absent_node.start(2, &cluster.rt);
         cluster.all_ready().await;
         let repaired = leader.hears_that_all_is_well(&cluster.rt);
         assert_eq!(timeout(&cluster.rt, HEALED_WITHIN, repaired).await, Ok(()));
     });
 }
 
-fn run(seed: u64, nodes: usize, scenario: impl AsyncFnOnce(&Cluster) + 'static) {
+/// Starts a cluster with two cores per node, and runs `scenario` on it.
+fn run/*>run_scenario*/(seed: u64, node_count: usize, scenario: impl AsyncFnOnce(&Cluster) + 'static) {
     let sim = Sim::new(seed, corelog_sim::Options::default());
-    let (cluster, driver) = Cluster::new(&sim, &Setting::of(nodes));
+    let (cluster, driver) = Cluster::new(&sim, &Setting::of(node_count));
     sim.block_on(&driver, async move {
         for node in &cluster.nodes {
             node.start(2, &cluster.rt);
@@ -173,7 +189,9 @@ fn run(seed: u64, nodes: usize, scenario: impl AsyncFnOnce(&Cluster) + 'static) 
     sim.shut_down();
 }
 
-async fn wrong_clock(cluster: &Cluster) {
+/// Checks that a leader whose clock is eight days ahead warns about it, and deletes only the
+/// records that have really expired.
+async fn wrong_clock/*>check_clock_ahead*/(cluster: &Cluster) {
     let topic = Topic::create(cluster, ("retention.ms", "604800000")).await;
     topic.write(2).await;
     let leader = &cluster.nodes[0];
@@ -194,14 +212,16 @@ async fn wrong_clock(cluster: &Cluster) {
 }
 
 impl Cleanup {
-    fn limit(self) -> (&'static str, &'static str) {
+    /// Returns the name and the value of the topic setting that makes this cleanup delete records.
+    fn limit/*>enabling_config*/(self) -> (&'static str, &'static str) {
         match self {
             Self::Retention => ("retention.bytes", "1"),
             Self::Compaction => ("cleanup.policy", "compact"),
         }
     }
 
-    fn lifted(self) -> (&'static str, &'static str) {
+    /// Returns the name and the value of the topic setting that turns this cleanup off.
+    fn lifted/*>disabling_config*/(self) -> (&'static str, &'static str) {
         match self {
             Self::Retention => ("retention.bytes", "-1"),
             Self::Compaction => ("cleanup.policy", "delete"),
@@ -209,20 +229,22 @@ impl Cleanup {
     }
 }
 
-/// One partition on the nodes 0, 1 and 2. Node 0 is its preferred leader.
-struct Topic<'a> {
+/// A topic with one partition on the nodes 0, 1 and 2. Node 0 is its preferred leader.
+struct Topic/*>ScenarioTopic*/<'a> {
     cluster: &'a Cluster,
     key: PartitionKey,
 }
 
+/// How much retention and compaction have deleted of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Deleted {
-    start: Offset,
-    /// Records that compaction has removed on all nodes since they were started.
-    compacted: u64,
+struct Deleted/*>DeletionProgress*/ {
+    start/*>log_start*/: Offset,
+    /// The number of records that compaction has removed on all nodes since their start.
+    compacted/*>compacted_records*/: u64,
 }
 
 impl<'a> Topic<'a> {
+    /// Creates the topic with a short `segment.ms` and one more setting, given as name and value.
     async fn create(cluster: &'a Cluster, config: (&str, &str)) -> Self {
         let configs = [("segment.ms", "300"), ("durability", "disk"), config];
         let partition = PartitionIndex(0);
@@ -232,7 +254,7 @@ impl<'a> Topic<'a> {
             replication: -1,
             assignments: vec![(partition, [0, 1, 2].map(NodeId).into())],
             configs: configs
-                .map(|(name, to)| (name.into(), Some(to.into())))
+                .map(|(name, value)| (name.into(), Some(value.into())))
                 .into(),
         };
         let request = AdminRequest::CreateTopics {
@@ -240,15 +262,16 @@ impl<'a> Topic<'a> {
             validate_only: false,
         };
         let AdminReply::Created(mut created) = cluster.admin(request).await else {
-            panic!("a creation is answered by what was created")
+            panic!("unexpected reply to CreateTopics")
         };
         let topic = created.remove(0).expect("the topic is created").id;
         let key = PartitionKey { topic, partition };
         Self { cluster, key }
     }
 
-    /// A topic of which all replicas have deleted something.
-    async fn limited(cluster: &'a Cluster, cleanup: Cleanup) -> Self {
+    /// Creates the topic with `cleanup` enabled, writes to it, and asserts that records get
+    /// deleted.
+    async fn limited/*>create_with_cleanup*/(cluster: &'a Cluster, cleanup: Cleanup) -> Self {
         let topic = Self::create(cluster, cleanup.limit()).await;
         topic.write(5).await;
         cluster.rt.sleep(UPKEEP).await;
@@ -260,7 +283,9 @@ impl<'a> Topic<'a> {
         topic
     }
 
-    async fn alter(&self, node: &Node, (name, value): (&str, &str)) {
+        /// Changes one setting of the topic through `node`. `config` is its name and value.
+        async fn alter/*>alter_config*/(&self, node: &Node, config: (&str, &str)) {
+            let (name, value) = config;
         let change = ConfigChange {
             name: name.into(),
             operation: ConfigOperation::Set,
@@ -275,24 +300,25 @@ impl<'a> Topic<'a> {
             let request = request.clone();
             async move { broker.admin(request, PATIENCE).await }
         };
-        let done = self.insist(node, alter).await;
-        assert_eq!(done, AdminReply::Done(vec![Ok(())]));
+        let reply = self.insist(node, alter).await;
+        assert_eq!(reply, AdminReply::Done(vec![Ok(())]));
     }
 
-    /// So many batches of one record, all with the same key.
-    async fn write(&self, batches: u32) {
+    /// Writes `count` batches of one record, each into its own segment. All records have the same
+    /// key.
+    async fn write/*>write_batches*/(&self, count: u32) {
         let key = self.key;
         let send = |broker: Handle| async move {
-            let kind = Kind {
+            let options = Kind {
                 producer: ProducerState::NONE,
                 is_transactional: false,
                 has_keys: true,
             };
-            let batch = value_batch(&[Value(1)], &kind, broker.runtime().wall(), 50);
+            let batch = value_batch(&[Value(1)], &options, broker.runtime().wall(), 50);
             let part = ProducePart {
                 key,
                 verified: Verified::No,
-                header: BatchHeader::parse(&batch).expect("a sound batch"),
+                header: BatchHeader::parse(&batch).expect("a valid batch"),
                 batch,
             };
             let request = ProduceRequest {
@@ -302,44 +328,46 @@ impl<'a> Topic<'a> {
             };
             broker.produce(request).await.remove(0)
         };
-        for _ in 0..batches {
+        for _ in 0..count {
             self.insist(&self.cluster.nodes[0], send).await;
             self.cluster.rt.sleep(WRITE_EVERY).await;
         }
     }
 
-    async fn deleted(&self) -> Deleted {
+    /// Returns the log start offset and the number of records that compaction has removed.
+    async fn deleted/*>deletion_progress*/(&self) -> Deleted {
         let part = OffsetPart {
             key: self.key,
             isolation: Isolation::Uncommitted,
             leader_epoch: None,
             query: OffsetQuery::Earliest,
         };
-        let ask = |broker: Handle| async move { broker.list_offsets(vec![part]).await.remove(0) };
+        let request = |broker: Handle| async move { broker.list_offsets(vec![part]).await.remove(0) };
         Deleted {
-            start: self.insist(&self.cluster.nodes[0], ask).await.offset,
+            start: self.insist(&self.cluster.nodes[0], request).await.offset,
             compacted: self.cluster.nodes.iter().map(compacted).sum(),
         }
     }
 
-    /// Asks a node until it has done what is asked.
-    async fn insist<T: 'static, F>(&self, node: &Node, ask: impl Fn(Handle) -> F) -> T
+    /// Retries `request` on `node` until it succeeds. Panics after [`HEALED_WITHIN`].
+    async fn insist/*>call_until_ok*/<T: 'static, F>(&self, node: &Node, request: impl Fn(Handle) -> F) -> T
     where
         F: Future<Output = Result<T, Error>> + 'static,
     {
         let rt = &self.cluster.rt;
-        let until = rt.now() + HEALED_WITHIN;
+        let deadline = rt.now() + HEALED_WITHIN;
         loop {
-            match node.call(rt, PATIENCE, &ask).await {
-                Some(Ok(done)) => return done,
-                failed => assert!(rt.now() < until, "{:?}", failed.map(Result::err)),
+            match node.call(rt, PATIENCE, &request).await {
+                Some(Ok(response)) => return response,
+                failed => assert!(rt.now() < deadline, "{:?}", failed.map(Result::err)),
             }
             rt.sleep(Duration::from_millis(100)).await;
         }
     }
 }
 
-fn compacted(node: &Node) -> u64 {
+/// Returns how many records compaction has removed on the node since its start.
+fn compacted/*>compacted_record_count*/(node: &Node) -> u64 {
     let removed = |broker: &Handle| broker.stats().log.compaction.removed_records;
     node.brokers().iter().map(removed).sum()
 }

@@ -8,9 +8,11 @@ use corelog_simkafka::SimNode;
 
 use crate::placement::small_options;
 
-/// Each start of a node may have other ones, as an administrator may give it. But the journal files of
-/// several nodes are alike: a copy whose files are smaller than a batch stays out.
-pub(super) fn log(random: &mut Random, nodes: usize) -> Options {
+/// Draws small log options for one start of a node, as if an operator had changed them.
+///
+/// All nodes of a cluster get journal files of the same size, because a replica whose files are
+/// smaller than a batch stays out of sync.
+pub(super) fn log/*>random_log_options*/(random: &mut Random, node_count: usize) -> Options {
     let small = small_options();
     let small = Options {
         journal: JournalOptions {
@@ -21,10 +23,10 @@ pub(super) fn log(random: &mut Random, nodes: usize) -> Options {
         compaction_bytes_max: 64 << 10,
         ..small
     };
-    let mut pick = |of: &[u64]| of[random.below(of.len() as u64) as usize];
+    let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
     Options {
         journal: JournalOptions {
-            file_bytes: if nodes > 1 {
+            file_bytes: if node_count > 1 {
                 2 << 20
             } else {
                 pick(&[1 << 20, 2 << 20])
@@ -39,10 +41,10 @@ pub(super) fn log(random: &mut Random, nodes: usize) -> Options {
     }
 }
 
-/// Records get into segments soon, so that there are files to delete.
-pub(super) fn eager_log(random: &mut Random) -> Options {
+/// Draws log options that settle records into segments early, so that there are files to delete.
+pub(super) fn eager_log/*>eager_log_options*/(random: &mut Random) -> Options {
     let small = small_options();
-    let mut pick = |of: &[u64]| of[random.below(of.len() as u64) as usize];
+    let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
     Options {
         journal: JournalOptions {
             files_max: 2,
@@ -60,39 +62,41 @@ pub(super) fn eager_log(random: &mut Random) -> Options {
     }
 }
 
-/// A configuration file: few partitions of internal topics, and topics that have no durability of
-/// their own lose what they can.
-pub(super) fn file(more: &[(&str, &str)]) -> String {
+/// Returns the flags for the common broker settings, followed by `extra`. Internal topics get few
+/// partitions, and the default durability is the weakest one.
+pub(super) fn file/*>config_flags*/(extra: &[(&str, &str)]) -> String {
     let common = [
         ("offsets.topic.num.partitions", "2"),
         ("transaction.state.log.num.partitions", "2"),
-        // Compacted partitions are looked at in every round of upkeep.
+        // Compacted partitions are checked in every round of upkeep.
         ("log.cleaner.backoff.ms", "0"),
-        // Longer than clocks jump: a producer that is forgotten may write something twice.
+        // 24 days exceed every clock jump. A producer whose state has expired may write a batch
+        // twice.
         ("producer.id.expiration.ms", "2073600000"),
-        // A run ends only when the share group has got back what its members have left.
+        // Short locks, because a run ends only when all abandoned records were delivered again.
         ("group.share.record.lock.duration.ms", "3000"),
         ("group.share.min.record.lock.duration.ms", "3000"),
         ("corelog.durability", "memory"),
     ];
-    flags(common.iter().chain(more))
+    flags(common.iter().chain(extra))
 }
 
-/// Kafka's settings on a command line.
-pub(super) fn flags<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a str)>) -> String {
+/// Formats Kafka's broker settings as `-s` flags.
+pub(super) fn flags/*>broker_flags*/<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a str)>) -> String {
     settings
         .map(|(name, value)| format!(" -s broker.{name}={value}"))
         .collect()
 }
 
-/// How a node is told who it is, and whom it joins. A node that is to be alone names nobody.
-pub(super) fn place<'a>(node: &SimNode, join: impl IntoIterator<Item = &'a SimNode>) -> String {
+/// Returns the flags for a node's id, its peer address and the nodes that it joins. A node that
+/// would join only itself gets no `--join`.
+pub(super) fn place/*>membership_flags*/<'a>(node: &SimNode, join: impl IntoIterator<Item = &'a SimNode>) -> String {
     let id = node.host.index();
     let address = node.host.address();
     let name = node.name();
-    let own = format!("--node-id {id} --listen-peers {address}:9292 --advertise-peers {name}");
+    let identity = format!("--node-id {id} --listen-peers {address}:9292 --advertise-peers {name}");
     match Vec::from_iter(join.into_iter().map(SimNode::name)).join(",") {
-        join if join == name => own,
-        join => format!("{own} --join {join}"),
+        join if join == name => identity,
+        join => format!("{identity} --join {join}"),
     }
 }

@@ -1,7 +1,7 @@
-//! A topic that is made, written to for a while and deleted, again and again under the same name.
+//! Creates a topic, writes to it for a while and deletes it, again and again under the same name.
 //!
-//! Property: a new one begins at 0 and has only what was written to itself; of a deleted one nothing is left on any
-//! disk.
+//! Property: each new topic starts at offset 0, and has only its own records. A deleted topic
+//! leaves no file on any disk.
 
 use std::time::Duration;
 
@@ -16,36 +16,39 @@ use super::client::{self, Context};
 use super::node::{Handle, Node};
 use super::topics::{PARTITIONS, Topic};
 
-pub(super) const NAME: &str = "passing";
-const LIFE_MS_MAX: u64 = 2_500;
-/// An answer that takes longer is not waited for.
-const PATIENCE: Duration = Duration::from_secs(3);
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// The name of all short-lived topics.
+pub(super) const NAME/*>TOPIC_NAME*/: &str = "passing";
+const LIFE_MS_MAX/*>TOPIC_LIFETIME_MS_MAX*/: u64 = 2_500;
+const PATIENCE/*>REQUEST_TIMEOUT*/: Duration = Duration::from_secs(3);
+const AGAIN_AFTER/*>RETRY_BACKOFF*/: Duration = Duration::from_millis(50);
 
-pub(super) struct Passing {
-    /// Its nodes, values and end are those of the other topics.
+/// The task that repeatedly creates, uses and deletes a topic.
+pub(super) struct Passing/*>TopicChurn*/ {
+    /// The context of the permanent topics, which supplies the nodes, the record values and the end
+    /// of the run.
     pub cx: Context,
     pub random: Random,
-    /// Fewer copies are never wished: a disk may be lost.
-    pub copies_min: u64,
+    /// The lowest replication factor to use, because a disk may be lost.
+    pub copies_min/*>replicas_min*/: u64,
+    /// The topics that were deleted so far.
     pub deleted: Vec<TopicId>,
 }
 
-/// What there is in the end.
-pub(super) struct Passed {
-    /// Of the topic that was made last. Its clients have ended.
+/// The last short-lived topic and its deleted predecessors, for the final checks.
+pub(super) struct Passed/*>TopicChurnOutcome*/ {
+    /// The context of the last topic, whose clients have finished.
     pub cx: Context,
     pub deleted: Vec<TopicId>,
 }
 
 impl Passing {
-    /// Makes and deletes topics until the clients of the others end. The last one stays.
-    pub(super) async fn work(mut self) -> Passed {
+    /// Creates and deletes topics until the run ends. The last topic stays.
+    pub(super) async fn work/*>run*/(mut self) -> Passed {
         loop {
             let cx = self.make().await;
             let clients = self.open(&cx);
-            let ms = self.random.below(LIFE_MS_MAX);
-            self.cx.rt.sleep(Duration::from_millis(ms)).await;
+            let lifetime_ms = self.random.below(LIFE_MS_MAX);
+            self.cx.rt.sleep(Duration::from_millis(lifetime_ms)).await;
             cx.ending.with(|ending| *ending = true);
             if self.cx.is_ending() {
                 for client in clients {
@@ -54,29 +57,29 @@ impl Passing {
                 let deleted = self.deleted;
                 return Passed { cx, deleted };
             }
-            // Some clients still wait for their answers.
+            // Some of the topic's clients still have requests in flight.
             self.delete(cx.keys[0].topic).await;
         }
     }
 
-    /// With a history of its own.
-    async fn make(&mut self) -> Context {
+    /// Creates the topic, with retries. Returns a context for its clients, with a separate history.
+    async fn make/*>create_topic*/(&mut self) -> Context {
         let (topic, id) = loop {
-            // Other nodes may be there at the next try.
-            let copies = self.copies_min + self.random.below(4 - self.copies_min);
-            let topic = Topic::passing(copies as i16);
+            // Draw again for each attempt, because the set of nodes may have changed.
+            let replicas = self.copies_min + self.random.below(4 - self.copies_min);
+            let topic = Topic::passing(replicas as i16);
             let request = AdminRequest::CreateTopics {
                 topics: vec![topic.spec(&mut self.random)],
                 validate_only: false,
             };
-            let made = match self.ask(request).await {
-                Some(AdminReply::Created(made)) => made.into_iter().next(),
+            let created = match self.ask(request).await {
+                Some(AdminReply::Created(created)) => created.into_iter().next(),
                 _ => None,
             };
-            let id = match made {
-                Some(Ok(made)) => Some(made.id),
-                // An answer got lost.
-                Some(Err(Error::Cluster(why))) if why.kind == Kind::TopicExists => self.known(),
+            let id = match created {
+                Some(Ok(created)) => Some(created.id),
+                // An earlier attempt succeeded, but its response was lost.
+                Some(Err(Error::Cluster(error))) if error.kind == Kind::TopicExists => self.known(),
                 _ => None,
             };
             match id {
@@ -98,49 +101,52 @@ impl Passing {
         }
     }
 
-    /// The topic that has the name now, as far as some node has heard.
-    fn known(&self) -> Option<TopicId> {
+    /// Returns the id of the undeleted topic that has the name now, if any node knows it.
+    fn known/*>current_topic_id*/(&self) -> Option<TopicId> {
         let brokers = self.cx.nodes.iter().filter_map(|node| node.broker(0));
-        let known = |broker: Handle| broker.image(|image| image.topic_named(NAME).map(|t| t.id));
-        let mut known = brokers.filter_map(known);
-        known.find(|id| !self.deleted.contains(id))
+        let topic_id = |broker: Handle| broker.image(|image| image.topic_named(NAME).map(|topic| topic.id));
+                let mut ids = brokers.filter_map(topic_id);
+                ids.find(|id| !self.deleted.contains(id))
     }
 
-    async fn delete(&mut self, topic: TopicId) {
+    /// Deletes a topic, and retries until it no longer exists.
+    async fn delete/*>delete_topic*/(&mut self, topic: TopicId) {
         self.deleted.push(topic);
         loop {
-            let told = self.ask(AdminRequest::DeleteTopics(vec![topic])).await;
-            let Some(AdminReply::Done(done)) = told else {
+            let reply = self.ask(AdminRequest::DeleteTopics(vec![topic])).await;
+            let Some(AdminReply::Done(results)) = reply else {
                 self.cx.rt.sleep(AGAIN_AFTER).await;
                 continue;
             };
-            match done.into_iter().next().expect("one for each topic") {
+            match results.into_iter().next().expect("one result per topic") {
                 Ok(()) => return,
-                Err(Error::Cluster(why)) if why.kind == Kind::UnknownTopicId => return,
+                Err(Error::Cluster(error)) if error.kind == Kind::UnknownTopicId => return,
                 Err(_) => self.cx.rt.sleep(AGAIN_AFTER).await,
             }
         }
     }
 
-    async fn ask(&mut self, request: AdminRequest) -> Option<AdminReply> {
+    /// Sends an admin request to a random node once. Returns `None` on an error or a timeout.
+    async fn ask/*>send_admin_request*/(&mut self, request: AdminRequest) -> Option<AdminReply> {
         let node = self.cx.any_node(&mut self.random);
-        let ask = |broker: Handle| async move { broker.admin(request, PATIENCE).await };
-        node.call(&self.cx.rt, PATIENCE, ask).await?.ok()
+        let send = |broker: Handle| async move { broker.admin(request, PATIENCE).await };
+        node.call(&self.cx.rt, PATIENCE, send).await?.ok()
     }
 
-    fn open(&mut self, cx: &Context) -> Vec<Receiver<()>> {
-        let writers = [true, true, false];
-        let clients = (0..).map(Process).zip(writers).map(|(process, writes)| {
+    /// Spawns two producers and a consumer. Each receiver resolves when its client has finished.
+    fn open/*>start_clients*/(&mut self, cx: &Context) -> Vec<Receiver<()>> {
+        let roles = [true, true, false];
+        let clients = (0..).map(Process).zip(roles).map(|(process, is_producer)| {
             let cx = cx.clone();
             let random = Random::new(self.random.next_u64());
             let (tx, ended) = oneshot();
             self.cx.rt.spawn(async move {
-                if writes {
+                if is_producer {
                     client::produce(cx, process, random).await
                 } else {
                     client::consume(cx, process, View::All, random).await
                 }
-                // Nobody waits for the clients of a topic that is deleted.
+                // The receiver is dropped if the topic was deleted.
                 let _ = tx.send(());
             });
             ended
@@ -150,10 +156,11 @@ impl Passing {
 }
 
 impl Passed {
-    /// Where the records of the last topic begin, by partition. Called after the final reads.
+    /// Returns the first offset of each non-empty final read of the last topic. Call it after the
+    /// final reads.
     pub(super) fn first_offsets(&self) -> Vec<i64> {
         self.cx.history.with(|history| {
-            let first = history.operations().iter().filter_map(|operation| {
+            let offsets = history.operations().iter().filter_map(|operation| {
                 match (&operation.action, &operation.completed) {
                     (Action::FinalRead { .. }, Some((_, Outcome::Read { records }))) => {
                         records.first().map(|(offset, _)| *offset)
@@ -161,19 +168,19 @@ impl Passed {
                     _ => None,
                 }
             });
-            first.collect()
+            offsets.collect()
         })
     }
 
-    /// Waits until no disk has anything of the deleted topics.
-    pub(super) async fn gone_from(&self, nodes: &[Node]) {
-        let folders: Vec<String> = self.deleted.iter().map(ToString::to_string).collect();
-        let is_left = |node: &Node| {
+    /// Waits until no node has a file of a deleted topic.
+    pub(super) async fn gone_from/*>wait_for_file_removal*/(&self, nodes: &[Node]) {
+        let dirs: Vec<String> = self.deleted.iter().map(ToString::to_string).collect();
+        let has_leftovers = |node: &Node| {
             let files = node.host.disk(|disk| disk.files());
             let mut names = files.iter().map(|(path, _)| path.to_string_lossy());
-            names.any(|name| folders.iter().any(|folder| name.contains(folder.as_str())))
+            names.any(|name| dirs.iter().any(|dir| name.contains(dir.as_str())))
         };
-        while nodes.iter().any(is_left) {
+        while nodes.iter().any(has_leftovers) {
             self.cx.rt.sleep(Duration::from_millis(100)).await;
         }
     }

@@ -1,4 +1,4 @@
-//! A steady load on three nodes, and what its producer feels.
+//! A steady produce load on three nodes, and the measurement of its latency.
 
 use std::time::Duration;
 
@@ -16,35 +16,39 @@ use super::node::{Handle, Node};
 use super::run::{Cluster, Setting};
 use crate::batch::{Kind, value_batch};
 
-pub(super) const RECORD_EVERY: Duration = Duration::from_millis(5);
-/// Until all lead what they should.
-pub(super) const CALM: Duration = Duration::from_secs(60);
-/// The producer asks again after this: nothing else tells it that a node hangs.
-const ANSWER_WITHIN: Duration = Duration::from_millis(250);
+/// The default time between two records of a load, and the pause before a retry.
+pub(super) const RECORD_EVERY/*>RECORD_INTERVAL*/: Duration = Duration::from_millis(5);
+/// The time for all partitions to return to their preferred leaders.
+pub(super) const CALM/*>LEADER_BALANCE_WAIT*/: Duration = Duration::from_secs(60);
+/// The time after which the producer retries. It has no other way to detect a node that hangs.
+const ANSWER_WITHIN/*>REQUEST_TIMEOUT*/: Duration = Duration::from_millis(250);
+/// The number of latencies that a meaningful 99th percentile needs.
+const SAMPLES_MIN: usize = 500;
 
-/// How long records took to be acknowledged.
+/// The distribution of the time from a record's first send to its acknowledgement.
 #[derive(Clone, Copy, Debug)]
-pub struct Felt {
+pub struct Felt/*>ProduceLatency*/ {
     pub longest: Duration,
     pub p50: Duration,
     pub p99: Duration,
-    /// Requests that got no answer, so that their records were in doubt.
+    /// The number of requests without a response, which left their records in doubt.
     pub unanswered: u64,
 }
 
-/// Runs a scene on three nodes of one core that have founded their topics. No core stands still by chance.
+/// Runs `scenario` on three single-core nodes, after their topics are created and their leaders are
+/// balanced. The simulator injects no random stalls.
 pub(super) fn on_three_nodes<T: 'static>(
     seed: u64,
-    scene: impl AsyncFnOnce(Cluster, Vec<PartitionKey>) -> T + 'static,
+    scenario: impl AsyncFnOnce(Cluster, Vec<PartitionKey>) -> T + 'static,
 ) -> T {
-    on_three_nodes_with(seed, |_| {}, scene)
+    on_three_nodes_with(seed, |_| {}, scenario)
 }
 
-/// The same on nodes that are equipped before their first start.
+/// Like [`on_three_nodes`], but calls `configure` on each node before its first start.
 pub(super) fn on_three_nodes_with<T: 'static>(
     seed: u64,
-    equip: impl Fn(&mut Node),
-    scene: impl AsyncFnOnce(Cluster, Vec<PartitionKey>) -> T + 'static,
+    configure: impl Fn(&mut Node),
+    scenario: impl AsyncFnOnce(Cluster, Vec<PartitionKey>) -> T + 'static,
 ) -> T {
     let options = corelog_sim::Options {
         stalls_ppm: 0,
@@ -52,20 +56,21 @@ pub(super) fn on_three_nodes_with<T: 'static>(
     };
     let sim = Sim::new(seed, options);
     let (mut cluster, driver) = Cluster::new(&sim, &Setting::of(3));
-    cluster.nodes.iter_mut().for_each(equip);
-    let out = sim.block_on(&driver, async move {
+    cluster.nodes.iter_mut().for_each(configure);
+    let output = sim.block_on(&driver, async move {
         for node in &cluster.nodes {
             node.start(1, &cluster.rt);
         }
         let keys = cluster.found().await;
         cluster.rt.sleep(CALM).await;
-        scene(cluster, keys).await
+        scenario(cluster, keys).await
     });
     sim.shut_down();
-    out
+    output
 }
 
-/// Creates a flushed topic, with one partition for each list of replicas.
+/// Creates a topic with the durability `disk` and one partition per list of replicas. Returns its
+/// partitions.
 pub(super) async fn create_topic(
     cluster: &Cluster,
     name: &str,
@@ -80,43 +85,47 @@ pub(super) async fn create_topic(
         partitions: -1,
         replication: -1,
         assignments,
-        configs: configs.map(|&(k, v)| (k.into(), Some(v.into()))).collect(),
+        configs: configs.map(|&(config, value)| (config.into(), Some(value.into()))).collect(),
     };
     let request = AdminRequest::CreateTopics {
         topics: vec![topic],
         validate_only: false,
     };
     let AdminReply::Created(mut created) = cluster.admin(request).await else {
-        panic!("a creation is answered by what was created")
+        panic!("unexpected reply to CreateTopics")
     };
     let topic = created.remove(0).expect("the topic is created").id;
     let key = |partition| PartitionKey { topic, partition };
     partitions.map(key).collect()
 }
 
-/// Writes records at a fixed interval, to its partitions by turns, whether earlier ones are acknowledged or not.
+/// An open-loop producer: it writes to its partitions in turn at a fixed interval, without waiting
+/// for earlier acknowledgements.
 #[derive(Clone)]
-pub(super) struct Load {
+pub(super) struct Load/*>SteadyLoad*/ {
     rt: Runtime,
     nodes: Vec<Node>,
     keys: Vec<PartitionKey>,
-    /// Of a record's value.
-    bytes: usize,
-    /// Compaction removes none of its records.
+    /// The size of each record's value.
+    bytes/*>value_bytes*/: usize,
+    /// Whether each record has its own key, so that compaction removes none.
     pub(super) has_unique_keys: bool,
     /// The time between two records.
-    pub(super) every: Duration,
-    took: Shared<Vec<Duration>>,
+    pub(super) every/*>interval*/: Duration,
+    /// The latency of each acknowledged record.
+    took/*>latencies*/: Shared<Vec<Duration>>,
+    /// The number of requests without a response.
     unanswered: Shared<u64>,
 }
 
 impl Load {
-    pub(super) fn new(cluster: &Cluster, keys: &[PartitionKey], bytes: usize) -> Self {
+    /// Creates a load for the partitions `keys`. [`Load::during`] runs it.
+    pub(super) fn new(cluster: &Cluster, keys: &[PartitionKey], value_bytes: usize) -> Self {
         Self {
             rt: cluster.rt.clone(),
             nodes: cluster.nodes.clone(),
             keys: keys.to_vec(),
-            bytes,
+            bytes: value_bytes,
             has_unique_keys: false,
             every: RECORD_EVERY,
             took: Shared::new(Vec::new()),
@@ -124,11 +133,11 @@ impl Load {
         }
     }
 
-    /// Writes while something else happens, and waits for the last acknowledgement.
+    /// Produces until `work` completes, and then waits for the last acknowledgement.
     ///
     /// # Panics
     /// If a record is refused.
-    pub(super) async fn during(&self, work: impl Future<Output = ()>) {
+    pub(super) async fn during/*>produce_during*/(&self, work: impl Future<Output = ()>) {
         let writes = Gate::new();
         let load = self.clone();
         let gate = writes.clone();
@@ -147,32 +156,33 @@ impl Load {
         writes.close().await;
     }
 
-    /// How many records were acknowledged.
-    pub(super) fn count(&self) -> u64 {
-        self.took.with(|took| took.len() as u64)
+    /// Returns the number of acknowledged records.
+    pub(super) fn count/*>acknowledged_count*/(&self) -> u64 {
+        self.took.with(|latencies| latencies.len() as u64)
     }
 
-    pub(super) fn felt(&self) -> Felt {
-        let mut took = self.took.with(|took| took.clone());
-        assert!(took.len() >= 500, "too few records for a percentile");
-        took.sort_unstable();
+    /// Returns the latency of the records so far. Panics if there are fewer than [`SAMPLES_MIN`].
+    pub(super) fn felt/*>latency*/(&self) -> Felt {
+        let mut latencies = self.took.with(|latencies| latencies.clone());
+        assert!(latencies.len() >= SAMPLES_MIN, "too few records for a percentile");
+        latencies.sort_unstable();
         Felt {
-            longest: took[took.len() - 1],
-            p50: took[took.len() / 2],
-            p99: took[took.len() * 99 / 100],
+            longest: latencies[latencies.len() - 1],
+            p50: latencies[latencies.len() / 2],
+            p99: latencies[latencies.len() * 99 / 100],
             unanswered: self.unanswered.with(|count| *count),
         }
     }
 
-    /// Writes one record through the partition's leader.
-    async fn write(&self, key: PartitionKey) {
-        let since = self.rt.now();
+    /// Sends one record to the partition's leader until it is acknowledged, and stores its latency.
+    async fn write/*>write_record*/(&self, key: PartitionKey) {
+        let started_at = self.rt.now();
         loop {
             if let Some(leader) = self.leader(key) {
                 let request = self.request(key);
-                let ask = |broker: Handle| async move { broker.produce(request).await };
-                let answers = leader.call(&self.rt, ANSWER_WITHIN, ask).await;
-                match answers.and_then(|mut answers| answers.pop()) {
+                let produce = |broker: Handle| async move { broker.produce(request).await };
+                let results = leader.call(&self.rt, ANSWER_WITHIN, produce).await;
+                match results.and_then(|mut results| results.pop()) {
                     Some(Ok(_)) => break,
                     Some(Err(Error::NotLeader { .. })) => {}
                     None => self.unanswered.with(|count| *count += 1),
@@ -181,37 +191,40 @@ impl Load {
             }
             self.rt.sleep(RECORD_EVERY).await;
         }
-        let took = self.rt.now().since(since);
-        self.took.with(|all| all.push(took));
+        let latency = self.rt.now().since(started_at);
+        self.took.with(|latencies| latencies.push(latency));
     }
 
-    /// Of the nodes that say that they lead, the one with the latest epoch.
+    /// Returns the partition's leader. If several nodes claim to lead, the one with the latest
+    /// epoch counts.
     pub(super) fn leader(&self, key: PartitionKey) -> Option<&Node> {
         let leading = self.nodes.iter().filter_map(|node| {
-            let known = node.broker(0)?.leadership(key);
-            (known.leader == Some(node.id)).then_some((known.epoch, node))
+            let leadership = node.broker(0)?.leadership(key);
+            (leadership.leader == Some(node.id)).then_some((leadership.epoch, node))
         });
         let latest = leading.max_by_key(|(epoch, _)| *epoch);
         latest.map(|(_, node)| node)
     }
 
-    fn request(&self, key: PartitionKey) -> ProduceRequest {
-        let kind = Kind {
+    /// Builds a produce request with one record for the partition.
+    fn request/*>build_request*/(&self, key: PartitionKey) -> ProduceRequest {
+        let options = Kind {
             producer: ProducerState::NONE,
             is_transactional: false,
             has_keys: true,
         };
         let value = if self.has_unique_keys {
+            // A multiple of 3 has a key of its own. The shift keeps the product from overflowing.
             Value(3 * (self.rt.random() >> 8))
         } else {
             Value(self.count())
         };
-        let padding = self.bytes - size_of::<Value>();
-        let batch = value_batch(&[value], &kind, self.rt.wall(), padding);
+        let padding_bytes = self.bytes - size_of::<Value>();
+        let batch = value_batch(&[value], &options, self.rt.wall(), padding_bytes);
         let part = ProducePart {
             key,
             verified: Verified::No,
-            header: BatchHeader::parse(&batch).expect("a sound batch"),
+            header: BatchHeader::parse(&batch).expect("a valid batch"),
             batch,
         };
         ProduceRequest {

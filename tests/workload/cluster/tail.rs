@@ -1,4 +1,4 @@
-//! The latency of a producer at three nodes, each of which has a network volume of its own.
+//! Measures the tail latency of a producer on three nodes, each with its own network volume.
 
 use std::time::Duration;
 
@@ -11,15 +11,17 @@ use super::steady::{Felt, Load, create_topic, on_three_nodes_with};
 use crate::placement::DIR;
 
 const DISK: DiskProfile = DiskProfile::NETWORK_VOLUME;
-const PARTITIONS: i32 = 100;
+const PARTITIONS/*>PARTITION_COUNT*/: i32 = 100;
 const BATCH_BYTES: usize = 16_000;
-/// By then the journals have wrapped, and the backlog is level.
+/// The duration of the load before the measurement. By then the journals have wrapped, and the
+/// backlog is stable.
 const WARM_UP: Duration = Duration::from_secs(7);
-const MEASURED: Duration = Duration::from_secs(3);
+const MEASURED/*>MEASUREMENT_DURATION*/: Duration = Duration::from_secs(3);
 
-/// Produces to partitions with three replicas, at half of the rate that the disks allow.
-pub fn tail(seed: u64) -> Felt {
-    let equip = |node: &mut Node| {
+/// Returns the produce latency of partitions with three replicas, at half of the rate that the
+/// disks allow.
+pub fn tail/*>measure_tail_latency*/(seed: u64) -> Felt {
+    let configure = |node: &mut Node| {
         node.host.disk(|disk| disk.set_profile(DISK));
         node.log = Some(Options {
             dir: DIR.into(),
@@ -27,14 +29,14 @@ pub fn tail(seed: u64) -> Felt {
                 file_bytes: 128 << 20,
                 ..JournalOptions::default()
             },
-            // Half of the default, as the journal's files are.
+            // Half of the default, like the size of the journal's files.
             unsettled_bytes_max: 96 << 20,
             tail_cache_bytes_max: 1 << 20,
             ..Options::default()
         });
     };
-    on_three_nodes_with(seed, equip, async |cluster, _| {
-        let replicas = |partition| Vec::from([0, 1, 2].map(|at| NodeId((partition + at) % 3)));
+    on_three_nodes_with(seed, configure, async |cluster, _| {
+        let replicas = |partition| Vec::from([0, 1, 2].map(|index| NodeId((partition + index) % 3)));
         let keys = create_topic(&cluster, "wide", (0..PARTITIONS).map(replicas), &[]).await;
         let [warm_up, measured] = [(); 2].map(|()| {
             let mut load = Load::new(&cluster, &keys, BATCH_BYTES);

@@ -1,4 +1,4 @@
-//! What the nemesis, the operator and a workload's checker share: the nodes, chance, and the story of what was done.
+//! The environment that the nemesis, the operator and the checker of a workload share.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
@@ -11,35 +11,41 @@ use corelog_sim::{Links, Sim, Simulated};
 use super::node::Node;
 use crate::seeds::text;
 
-/// What the nemesis has done, in counts.
+/// The number of injected faults, by kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Harm {
+pub struct Harm/*>FaultCounts*/ {
     pub kills: u32,
     pub power_losses: u32,
     /// Kills and power losses that left a majority of the nodes down, or waiting for a repair.
     pub majority_crashes: u32,
-    pub cuts: u32,
+    /// Network partitions, and links that were cut, delayed or reset.
+    pub cuts/*>link_faults*/: u32,
+    /// Pauses of a process, as by SIGSTOP.
     pub pauses: u32,
+    /// Clean stops by SIGTERM.
     pub stops: u32,
-    /// Of wall clocks.
-    pub jumps: u32,
+    pub jumps/*>clock_jumps*/: u32,
     pub lost_disks: u32,
-    pub flips: u32,
+    pub flips/*>bit_flips*/: u32,
 }
 
-/// Clones share everything.
+/// The environment of one run: its nodes, its random numbers, a log of its steps, and its
+/// violations. Clones share all state.
 #[derive(Clone)]
 pub(super) struct Testbed {
-    /// Of the machine of clients and commands, which no fault reaches.
+    /// The runtime of the host for clients and commands, which no fault affects.
     pub rt: Runtime,
     pub nodes: Rc<[Node]>,
-    pub harm: Shared<Harm>,
+    pub harm/*>fault_counts*/: Shared<Harm>,
     random: Shared<Random>,
-    story: Shared<Vec<String>>,
-    verdicts: Shared<Vec<String>>,
+    /// One line per step or fault, with its time. A failing seed prints them.
+    story/*>step_log*/: Shared<Vec<String>>,
+    /// The distinct messages of the checks that have failed.
+    verdicts/*>violations*/: Shared<Vec<String>>,
 }
 
 impl Testbed {
+    /// Creates the testbed for `nodes`, and adds the clients' host to the simulation.
     pub(super) fn new(sim: &Sim, nodes: Vec<Node>) -> Self {
         let driver = sim.add_host();
         sim.links(|links| links.shelter(driver.index()));
@@ -56,95 +62,106 @@ impl Testbed {
     /// Runs a workload to its end, and shuts the simulation down.
     ///
     /// # Panics
-    /// With one line per verdict, an empty line, and the story.
+    /// If the workload panics or has recorded a violation. The message has one line per violation,
+    /// an empty line, and the log of steps.
     pub(super) fn run<T: 'static>(&self, workload: impl Future<Output = T> + 'static) -> T {
         let sim = self.rt.sim();
-        let ended = catch_unwind(AssertUnwindSafe(|| sim.block_on(&self.rt.host(), workload)));
-        let ended = ended.map_err(|panic| self.fail(text(panic)));
+        let result = catch_unwind(AssertUnwindSafe(|| sim.block_on(&self.rt.host(), workload)));
+        let result = result.map_err(|panic| self.fail(text(panic)));
         // After a panic, a task may be in a state in which it can't be dropped.
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| sim.shut_down()))
-            && ended.is_ok()
+            && result.is_ok()
         {
             self.fail(text(panic));
         }
-        let lines = |of: &Shared<Vec<String>>| of.with(|lines| lines.join("\n"));
-        let verdicts = lines(&self.verdicts);
-        let story = lines(&self.story);
+        let lines = |shared: &Shared<Vec<String>>| shared.with(|lines| lines.join("\n"));
+        let violations = lines(&self.verdicts);
+        let step_log = lines(&self.story);
 
-        match ended {
-            Ok(report) if verdicts.is_empty() => report,
-            _ => resume_unwind(Box::new(format!("{verdicts}\n\n{story}"))),
+        match result {
+            Ok(report) if violations.is_empty() => report,
+            _ => resume_unwind(Box::new(format!("{violations}\n\n{step_log}"))),
         }
     }
 
-    /// The seed fails, and goes on. So a frequent fault hides no other one.
-    pub(super) fn fail(&self, verdict: String) {
+    /// Marks the seed as failed, but lets it continue, so that a frequent violation hides no other
+    /// one.
+    pub(super) fn fail/*>record_violation*/(&self, violation: String) {
         self.tell("FAILS");
-        self.verdicts.with(|verdicts| {
-            if !verdicts.contains(&verdict) {
-                verdicts.push(verdict);
+        self.verdicts.with(|violations| {
+            if !violations.contains(&violation) {
+                violations.push(violation);
             }
         });
     }
 
-    pub(super) fn tell(&self, what: impl AsRef<str>) {
-        let what = what.as_ref();
+    /// Adds a line to the log of steps, with the simulated time.
+    pub(super) fn tell/*>log_step*/(&self, message: impl AsRef<str>) {
+        let message = message.as_ref();
         let seconds = self.rt.now().0 as f64 / 1e9;
-        tracing::info!("==== {what}");
+        tracing::info!("==== {message}");
         self.story
-            .with(|story| story.push(format!("{seconds:8.3} {what}")));
+            .with(|step_log| step_log.push(format!("{seconds:8.3} {message}")));
     }
 
+    /// Returns a random number in `0..bound`.
     pub(super) fn below(&self, bound: u64) -> u64 {
         self.random.with(|random| random.below(bound))
     }
 
+    /// Returns `true` with a probability of `per_mille` in 1000.
     pub(super) fn chance(&self, per_mille: u64) -> bool {
         self.random.with(|random| random.chance(per_mille))
     }
 
-    pub(super) fn pick<T: Clone>(&self, of: &[T]) -> Option<T> {
-        let count = of.len() as u64;
-        (count > 0).then(|| of[self.below(count) as usize].clone())
+    /// Returns a random element, or `None` if there is none.
+    pub(super) fn pick<T: Clone>(&self, choices: &[T]) -> Option<T> {
+        let count = choices.len() as u64;
+        (count > 0).then(|| choices[self.below(count) as usize].clone())
     }
 
-    pub(super) fn one_of<T: Copy, const N: usize>(&self, of: [T; N]) -> T {
-        of[self.below(N as u64) as usize]
+    /// Returns a random element of a non-empty array.
+    pub(super) fn one_of<T: Copy, const N: usize>(&self, choices: [T; N]) -> T {
+        choices[self.below(N as u64) as usize]
     }
 
-    /// Up to `ms_max`. Each power of ten is as likely, because some states last a millisecond and others for seconds.
-    pub(super) fn any_time(&self, ms_max: u64) -> Duration {
-        let most = (ms_max * 1000) >> self.below(10);
-        Duration::from_micros(most / 2 + self.below(most / 2 + 1))
+    /// Returns a random duration of up to `ms_max`. Each order of magnitude is equally likely,
+    /// because some states last for a millisecond and others for seconds.
+    pub(super) fn any_time/*>random_duration*/(&self, ms_max: u64) -> Duration {
+        let us_max = (ms_max * 1000) >> self.below(10);
+        Duration::from_micros(us_max / 2 + self.below(us_max / 2 + 1))
     }
 
     pub(super) async fn sleep_ms(&self, ms: u64) {
         self.rt.sleep(Duration::from_millis(ms)).await;
     }
 
-    pub(super) fn later(&self, after: Duration, what: impl FnOnce(&Self) + 'static) {
-        let bed = self.clone();
+    /// Spawns a task that calls `action` after `delay`.
+    pub(super) fn later/*>run_after*/(&self, delay: Duration, action: impl FnOnce(&Self) + 'static) {
+        let testbed = self.clone();
         self.rt.spawn(async move {
-            bed.rt.sleep(after).await;
-            what(&bed);
+            testbed.rt.sleep(delay).await;
+            action(&testbed);
         });
     }
 
-    /// False if the time is over first.
-    pub(super) async fn wait_until(&self, limit: Duration, holds: impl Fn() -> bool) -> bool {
-        let end = self.rt.now() + limit;
-        let mut pause_ms = 1;
-        while !holds() {
-            if self.rt.now() >= end {
+    /// Polls until `condition` holds. Returns `false` if `time_limit` passes first.
+    pub(super) async fn wait_until(&self, time_limit: Duration, condition: impl Fn() -> bool) -> bool {
+        let deadline = self.rt.now() + time_limit;
+        let mut polls = 1;
+        while !condition() {
+            if self.rt.now() >= deadline {
                 return false;
             }
-            self.sleep_ms(1 + pause_ms / 20).await;
-            pause_ms += 1;
+            // The pause grows by a millisecond every 20 polls.
+            self.sleep_ms(1 + polls / 20).await;
+            polls += 1;
         }
         true
     }
 
-    pub(super) fn links<O>(&self, change: impl FnOnce(&mut Links) -> O) -> O {
+    /// Calls `change` on the links of the simulated network.
+    pub(super) fn links/*>with_links*/<O>(&self, change: impl FnOnce(&mut Links) -> O) -> O {
         self.rt.sim().links(change)
     }
 
@@ -152,23 +169,23 @@ impl Testbed {
         &self.nodes[id.0 as usize]
     }
 
-    pub(super) fn any_node(&self) -> &Node {
+    pub(super) fn any_node/*>random_node*/(&self) -> &Node {
         &self.nodes[self.below(self.nodes.len() as u64) as usize]
     }
 
-    pub(super) fn nodes_that(&self, matches: impl Fn(&Node) -> bool) -> Vec<Node> {
+    pub(super) fn nodes_that/*>nodes_where*/(&self, predicate: impl Fn(&Node) -> bool) -> Vec<Node> {
         self.nodes
             .iter()
-            .filter(|node| matches(node))
+            .filter(|node| predicate(node))
             .cloned()
             .collect()
     }
 
-    pub(super) fn others(&self, than: &Node) -> Vec<Node> {
-        self.nodes_that(|node| node.id != than.id)
+    pub(super) fn others/*>nodes_except*/(&self, excluded: &Node) -> Vec<Node> {
+        self.nodes_that(|node| node.id != excluded.id)
     }
 
-    pub(super) fn any_serving(&self) -> Option<Node> {
+    pub(super) fn any_serving/*>random_serving_node*/(&self) -> Option<Node> {
         self.pick(&self.nodes_that(Node::is_serving))
     }
 }

@@ -1,4 +1,4 @@
-//! The topics that clients use, and what each promises.
+//! The topics that clients use, and the durability that each guarantees.
 
 use corelog_base::Random;
 use corelog_cluster::{Durability, TopicSpec};
@@ -6,34 +6,38 @@ use corelog_history::{Action, History, Key, Outcome, Process};
 
 use super::short_lived;
 
-/// Partitions of each topic.
-pub(super) const PARTITIONS: i32 = 2;
+pub(super) const PARTITIONS/*>PARTITIONS_PER_TOPIC*/: i32 = 2;
 
-/// What a bounded partition keeps: `retention.bytes`, about as much by `retention.ms`, or as much in its keys.
+/// The approximate size of a bounded partition, whether `retention.bytes`, `retention.ms` or
+/// compaction bounds it.
 pub(super) const RETENTION_BYTES: u64 = 128 << 10;
+/// The replication factor of the topics whose size is bounded.
 pub(super) const BOUNDED_REPLICAS: usize = 3;
 
+/// The name and the settings of a topic that the clients use.
 #[derive(Clone, Debug)]
-pub(super) struct Topic {
+pub(super) struct Topic/*>TopicProfile*/ {
     pub name: &'static str,
-    replication: i16,
+    replication/*>replication_factor*/: i16,
     pub durability: Durability,
     pub is_compacted: bool,
-    /// The setting that bounds its size, if it is to stay small under a steady load.
-    pub bound: Option<(&'static str, u64)>,
+    /// The name and the value of the setting that keeps the topic small under a steady load, if
+    /// any.
+    pub bound/*>size_limit*/: Option<(&'static str, u64)>,
 }
 
-/// What ends a process.
+/// The way in which a node's process ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
-    /// In order: everything is written first.
+pub(super) enum End/*>ProcessEnd*/ {
+    /// A clean stop, which writes everything first.
     Stop,
     Kill,
     PowerLoss,
 }
 
-/// Several nodes promise to keep everything; a lone one has topics of all sorts.
-pub(super) fn choose(nodes: usize, is_written: bool, random: &mut Random) -> Vec<Topic> {
+/// Chooses the topics of a run. In a cluster they all have the durability `disk`, unless
+/// `acks_before_flush` is set. A single node also gets a topic with a random durability.
+pub(super) fn choose(node_count: usize, acks_before_flush: bool, random: &mut Random) -> Vec<Topic> {
     let topic = |name, replication| Topic {
         name,
         replication,
@@ -45,21 +49,21 @@ pub(super) fn choose(nodes: usize, is_written: bool, random: &mut Random) -> Vec
         is_compacted: true,
         ..topic("compacted", replication)
     };
-    let all = nodes as i16;
-    if is_written {
-        // A minority of the nodes is one of the copies, too.
+    let all_nodes = node_count as i16;
+    if acks_before_flush {
+        // Every node has a replica, so a minority of the nodes is also a minority of the replicas.
         let weaker = |topic, durability| Topic {
             durability,
             ..topic
         };
         return vec![
-            weaker(topic("all", all), Durability::Written),
-            weaker(topic("some", all), Durability::Memory),
-            weaker(compacted(all), Durability::Written),
+            weaker(topic("all", all_nodes), Durability::Written),
+            weaker(topic("some", all_nodes), Durability::Memory),
+            weaker(compacted(all_nodes), Durability::Written),
         ];
     }
-    if all > 1 {
-        return vec![topic("all", all), topic("some", 3), compacted(3)];
+    if all_nodes > 1 {
+        return vec![topic("all", all_nodes), topic("some", 3), compacted(3)];
     }
     let durabilities = [Durability::Disk, Durability::Written, Durability::Memory];
     let quick = Topic {
@@ -69,7 +73,7 @@ pub(super) fn choose(nodes: usize, is_written: bool, random: &mut Random) -> Vec
     vec![topic("plain", 1), quick, compacted(1)]
 }
 
-/// One topic for each way to bound a partition.
+/// Returns one topic for each way to bound a partition: by size, by age and by compaction.
 pub(super) fn bounded() -> Vec<Topic> {
     let topic = |name, bound| Topic {
         name,
@@ -81,14 +85,14 @@ pub(super) fn bounded() -> Vec<Topic> {
     vec![
         topic("sized", ("retention.bytes", RETENTION_BYTES)),
         topic("timed", ("retention.ms", 2_000)),
-        // Compaction waits so long for a replica that is away.
+        // This is how long compaction waits for an absent replica.
         topic("compacted", ("delete.retention.ms", 1_000)),
     ]
 }
 
 impl Topic {
-    /// One that is not there for long.
-    pub(super) fn passing(replication: i16) -> Self {
+    /// Returns the topic that the workload `members` repeatedly creates and deletes.
+    pub(super) fn passing/*>short_lived*/(replication: i16) -> Self {
         Self {
             name: short_lived::NAME,
             replication,
@@ -98,7 +102,8 @@ impl Topic {
         }
     }
 
-    /// Small limits, so that batches are refused for their size and segments are many.
+    /// Returns the specification for CreateTopics. It draws small limits, so that some batches are
+    /// too large and segments roll often.
     pub(super) fn spec(&self, random: &mut Random) -> TopicSpec {
         let mut configs = Vec::new();
         let mut set = |name: &str, value: &str| configs.push((name.into(), Some(value.into())));
@@ -127,6 +132,8 @@ impl Topic {
         }
     }
 
+    /// Returns whether a single node keeps all acknowledged records of this topic when its process
+    /// ends this way.
     fn survives(&self, end: End) -> bool {
         match self.durability {
             Durability::Disk => true,
@@ -136,22 +143,23 @@ impl Topic {
     }
 }
 
-/// Notes which partitions may have lost their end, or do not know that they have not, now that a lone
-/// node's process has ended so.
-pub(super) fn note_end(
+/// Records in the history what the end of a single node's process means for each partition with a
+/// weak durability. The partition may have lost its latest records, or at least can't rule that
+/// out.
+pub(super) fn note_end/*>record_possible_loss*/(
     topics: &[Topic],
     end: End,
     now: corelog_base::Monotonic,
     history: &mut History,
 ) {
-    let keys = topics.iter().flat_map(|t| (0..PARTITIONS).map(move |_| t));
-    for (key, topic) in (0..).map(Key).zip(keys) {
+    let partition_topics = topics.iter().flat_map(|topic| (0..PARTITIONS).map(move |_| topic));
+    for (key, topic) in (0..).map(Key).zip(partition_topics) {
         let action = match topic.durability {
             Durability::Disk => continue,
             _ if topic.survives(end) => Action::Doubt { key },
             _ => Action::Loss { key },
         };
-        let id = history.invoke(now, Process(u32::MAX), action);
-        history.complete(now, id, Outcome::Done);
+        let operation = history.invoke(now, Process(u32::MAX), action);
+        history.complete(now, operation, Outcome::Done);
     }
 }

@@ -1,6 +1,8 @@
-//! Much data comes to a node while producers write, and nobody has set a limit: what they feel, and how fast it goes.
+//! The workload `yielding`: a node receives much data without a throttle, while producers write. It
+//! measures their latency and the rate of the transfer.
 //!
-//! The nodes have the log's default options. Each has a disk like a small cloud volume, whose bandwidth all share.
+//! The nodes have the log's default options. Each has a disk like a small cloud volume, whose reads
+//! and writes share one bandwidth.
 
 use std::time::Duration;
 
@@ -16,32 +18,36 @@ use super::steady::{Felt, Load, RECORD_EVERY, create_topic, on_three_nodes_with}
 use crate::placement::DIR;
 
 const DISK_BYTES_PER_SECOND: u64 = 100_000_000;
-/// A flush takes 0.4 to 4 ms.
-const SLOWNESS: u32 = 8;
-const PARTITIONS: usize = 3;
-/// Of the batches that the topic is filled with, and for how long: 96 MB.
-const FILL_BYTES: usize = 40_000;
-const FILL_FOR: Duration = Duration::from_secs(6);
-/// Of the records that are written meanwhile.
+/// The factor by which the disks are slowed, so that a flush takes 0.4 to 4 ms.
+const SLOWNESS/*>DISK_SLOWDOWN*/: u32 = 8;
+const PARTITIONS/*>PARTITION_COUNT*/: usize = 3;
+/// The size of the records that fill the topic before the transfer.
+const FILL_BYTES/*>FILL_RECORD_BYTES*/: usize = 40_000;
+/// How long the topic is filled, which yields 96 MB.
+const FILL_FOR/*>FILL_DURATION*/: Duration = Duration::from_secs(6);
+/// The size of the records whose latency is measured.
 const RECORD_BYTES: usize = 1_000;
-const BEFORE: Duration = Duration::from_secs(4);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How long the latency is measured before the transfer.
+const BEFORE/*>BASELINE_DURATION*/: Duration = Duration::from_secs(4);
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(50);
 
-/// Why node 1 gets the data, and who produces.
+/// The reason why node 1 receives a topic's data, and where producers write meanwhile.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Copying {
-    /// It has lost its disk. Producers write to the partitions that it gets, so they wait for the senders.
+pub enum Copying/*>TransferScenario*/ {
+    /// The node has lost its disk. Producers write to the partitions that it receives, so they
+    /// depend on the senders.
     NewDisk,
-    /// It gets new replicas. Producers write to another topic, which only this node has.
+    /// The node gets new replicas. Producers write to another topic, which only this node has.
     Move,
-    /// The same, but the topic is compacted: the data comes as a snapshot's segments.
-    Segments,
-    /// As `Move`, but its flushes take four times as long from then on, whatever the senders do.
+    /// Like `Move`, but the topic is compacted, so the data arrives as the segments of a snapshot.
+    Segments/*>SnapshotSegments*/,
+    /// Like `Move`, but the node's flushes become four times slower, whatever the senders do.
     SlowerDisk,
-    /// As `Move`, but nobody produces.
-    Unwatched,
-    /// It was away, and is now needed for the quorum. Producers write to another topic, which only this node has.
-    Needed,
+    /// Like `Move`, but without producers.
+    Unwatched/*>NoProducers*/,
+    /// The node was cut off, and the quorum now needs it. Producers write to another topic, which
+    /// only this node has.
+    Needed/*>NeededForQuorum*/,
 }
 
 impl Copying {
@@ -55,32 +61,37 @@ impl Copying {
     ];
 }
 
+/// The measurements of one transfer of replicas to a node.
 #[derive(Clone, Copy, Debug)]
-pub struct Copied {
-    /// Before and meanwhile. None if nobody has produced.
-    pub felt: Option<[Felt; 2]>,
-    /// What the node has got per second, of its disk's bandwidth.
+pub struct Copied/*>TransferReport*/ {
+    /// The produce latency before and during the transfer. `None` without producers.
+    pub felt/*>latencies*/: Option<[Felt; 2]>,
+    /// The rate at which the node received data, as a percentage of its disk's bandwidth.
     pub rate_percent: u64,
-    /// What it has written per second, of the same. Small batches are written twice.
+    /// The rate at which the node wrote, as a percentage of its disk's bandwidth. Small batches are
+    /// written twice.
     pub written_percent: u64,
-    /// Some sender's metrics have said that it yields.
+    /// Whether the sender's metrics ever showed that the transfer yields to producers.
     pub has_yielded: bool,
-    /// What went through the node's journal or around it, of all that it has got. The rest came as segments.
+    /// The percentage of the received data that was appended, through the journal or in bulk. The
+    /// rest arrived as segments.
     pub appended_percent: u64,
 }
 
+/// Transfers a filled topic to node 1, and measures how the transfer yields to producers.
+///
 /// # Panics
 /// If a record is refused, or the replicas never get in sync.
-pub fn yielding(seed: u64, copying: Copying) -> Copied {
-    let equip = |node: &mut Node| {
+pub fn yielding/*>measure_yielding*/(seed: u64, scenario: Copying) -> Copied {
+    let configure = |node: &mut Node| {
         node.log = Some(Options {
             dir: DIR.into(),
             tail_cache_bytes_max: 1 << 20,
             ..Options::default()
         });
     };
-    on_three_nodes_with(seed, equip, async move |cluster, _| {
-        let keys = prepare(&cluster, copying).await;
+    on_three_nodes_with(seed, configure, async move |cluster, _| {
+        let keys = prepare(&cluster, scenario).await;
         for node in &cluster.nodes {
             node.host.disk(|disk| {
                 disk.bandwidth = Some(Bandwidth::new(DISK_BYTES_PER_SECOND));
@@ -89,29 +100,29 @@ pub fn yielding(seed: u64, copying: Copying) -> Copied {
             });
         }
         let loads = [(); 2].map(|()| Load::new(&cluster, &keys, RECORD_BYTES));
-        let mut copied = None;
-        let work = async { copied = Some(copy(&cluster, copying).await) };
-        let has_producers = copying != Copying::Unwatched;
+        let mut report = None;
+        let work = async { report = Some(copy(&cluster, scenario).await) };
+        let has_producers = scenario != Copying::Unwatched;
         if has_producers {
             twice(&cluster, &loads[0], cluster.rt.sleep(BEFORE)).await;
             twice(&cluster, &loads[1], work).await;
         } else {
             work.await;
         }
-        if copying != Copying::Needed {
-            let well = cluster.nodes[0].hears_that_all_is_well(&cluster.rt);
-            let well = timeout(&cluster.rt, HEALED_WITHIN, well).await;
-            well.expect("the replicas get in sync");
+        if scenario != Copying::Needed {
+            let healthy = cluster.nodes[0].hears_that_all_is_well(&cluster.rt);
+            let healthy = timeout(&cluster.rt, HEALED_WITHIN, healthy).await;
+            healthy.expect("the replicas get in sync");
         }
         Copied {
             felt: has_producers.then(|| loads.map(|load| load.felt())),
-            ..copied.expect("the work has ended")
+            ..report.expect("the work has ended")
         }
     })
 }
 
-/// Two producers write by turns during some work.
-async fn twice(cluster: &Cluster, load: &Load, work: impl Future<Output = ()>) {
+/// Runs two producers of `load`, half an interval apart, until `work` completes.
+async fn twice/*>produce_at_double_rate*/(cluster: &Cluster, load: &Load, work: impl Future<Output = ()>) {
     let second = async {
         cluster.rt.sleep(RECORD_EVERY / 2).await;
         load.during(work).await;
@@ -119,11 +130,12 @@ async fn twice(cluster: &Cluster, load: &Load, work: impl Future<Output = ()>) {
     load.during(second).await;
 }
 
-/// Fills the topic that is to be copied. Gives the partitions for the producers.
-async fn prepare(cluster: &Cluster, copying: Copying) -> Vec<PartitionKey> {
+/// Creates and fills the topic to transfer, and sets up the scenario's fault. Returns the
+/// partitions for the producers.
+async fn prepare/*>prepare_topics*/(cluster: &Cluster, scenario: Copying) -> Vec<PartitionKey> {
     let rt = &cluster.rt;
     let receiver = &cluster.nodes[1];
-    let (nodes, configs): (&[i32], &[_]) = match copying {
+    let (nodes, configs): (&[i32], &[_]) = match scenario {
         Copying::NewDisk | Copying::Needed => (&[0, 2, 1], &[]),
         Copying::Segments => (
             &[0],
@@ -136,34 +148,35 @@ async fn prepare(cluster: &Cluster, copying: Copying) -> Vec<PartitionKey> {
         Copying::Move | Copying::SlowerDisk | Copying::Unwatched => (&[0], &[]),
     };
     let filled = create(cluster, "filled", nodes, configs).await;
-    let produced = match copying {
+    let produced = match scenario {
         Copying::NewDisk => filled.clone(),
         _ => create(cluster, "other", &[1], &[]).await,
     };
-    if copying == Copying::Needed {
+    if scenario == Copying::Needed {
         cluster.rt.sim().links(|links| links.cut(0, 1));
         cluster.rt.sim().links(|links| links.cut(1, 0));
     }
     let mut fill = Load::new(cluster, &filled, FILL_BYTES);
     fill.has_unique_keys = true;
-    // Segments come faster, and a percentile needs enough records.
-    let halves = if copying == Copying::Segments { 3 } else { 2 };
+    // Segments transfer faster, so fill for longer: a percentile needs enough records.
+    let halves = if scenario == Copying::Segments { 3 } else { 2 };
     twice(cluster, &fill, rt.sleep(FILL_FOR / 2 * halves)).await;
-    if copying == Copying::NewDisk {
+    if scenario == Copying::NewDisk {
         receiver.kill();
         receiver.replace_disk();
     }
-    // Until compaction has ended.
+    // Wait for compaction to finish.
     rt.sleep(Duration::from_secs(10)).await;
     produced
 }
 
-/// Starts the copy, and waits until node 1 has four fifths of the data in its segments. The rest may be in its journal.
-async fn copy(cluster: &Cluster, copying: Copying) -> Copied {
+/// Starts the transfer, and measures it until node 1 has four fifths of the data in its segments.
+/// The rest may be in its journal.
+async fn copy/*>run_transfer*/(cluster: &Cluster, scenario: Copying) -> Copied {
     let rt = &cluster.rt;
     let receiver = &cluster.nodes[1];
-    let wanted = segment_bytes(&cluster.nodes[0]) / 5 * 4;
-    match copying {
+    let target_bytes = segment_bytes(&cluster.nodes[0]) / 5 * 4;
+    match scenario {
         Copying::NewDisk => {
             receiver.start(1, rt);
             receiver.ready(rt).await;
@@ -180,36 +193,38 @@ async fn copy(cluster: &Cluster, copying: Copying) -> Copied {
             cluster.admin(request).await;
         }
     }
-    if copying == Copying::SlowerDisk {
+    if scenario == Copying::SlowerDisk {
         receiver.host.disk(|disk| disk.faults.slowness *= 4);
     }
     let written = || receiver.host.disk(|disk| disk.written_bytes);
-    let at_first = segment_bytes(receiver);
-    let mut began = None;
+    let initial_bytes = segment_bytes(receiver);
+    let mut measurement_start = None;
     let mut has_yielded = false;
-    let until = rt.now() + HEALED_WITHIN;
-    while segment_bytes(receiver) < at_first + wanted {
-        assert!(rt.now() < until, "the copy starves");
+    let deadline = rt.now() + HEALED_WITHIN;
+    while segment_bytes(receiver) < initial_bytes + target_bytes {
+        assert!(rt.now() < deadline, "the transfer does not finish");
         rt.sleep(LOOK_EVERY).await;
-        if segment_bytes(receiver) > at_first + wanted / 10 {
-            began.get_or_insert((rt.now(), segment_bytes(receiver), written()));
+        // The measurement leaves out the first tenth of the transfer.
+        if segment_bytes(receiver) > initial_bytes + target_bytes / 10 {
+            measurement_start.get_or_insert((rt.now(), segment_bytes(receiver), written()));
             has_yielded |= yields(cluster, &cluster.nodes[0]).await;
         }
     }
-    let (began, held, had_written) = began.expect("it has begun");
-    let possible = DISK_BYTES_PER_SECOND * rt.now().since(began).as_millis() as u64 / 1_000;
-    let log = receiver.broker(0).expect("it serves").stats().log;
-    let appended_bytes = log.settled_bytes_written + log.bulk_bytes_written;
+    let (started_at, bytes_at_start, written_at_start) = measurement_start.expect("the measurement has started");
+    let bandwidth_bytes = DISK_BYTES_PER_SECOND * rt.now().since(started_at).as_millis() as u64 / 1_000;
+    let log_stats = receiver.broker(0).expect("the node is serving").stats().log;
+    let appended_bytes = log_stats.settled_bytes_written + log_stats.bulk_bytes_written;
     Copied {
         appended_percent: 100 * appended_bytes / segment_bytes(receiver),
         felt: None,
-        rate_percent: 100 * (segment_bytes(receiver) - held) / possible,
-        written_percent: 100 * (written() - had_written) / possible,
+        rate_percent: 100 * (segment_bytes(receiver) - bytes_at_start) / bandwidth_bytes,
+        written_percent: 100 * (written() - written_at_start) / bandwidth_bytes,
         has_yielded,
     }
 }
 
-fn to_both(partition: i32) -> corelog_cluster::Reassignment {
+/// Returns the reassignment of a partition of the filled topic to the nodes 0 and 1.
+fn to_both/*>reassignment_to_both_nodes*/(partition: i32) -> corelog_cluster::Reassignment {
     corelog_cluster::Reassignment {
         topic: "filled".into(),
         partition: PartitionIndex(partition),
@@ -217,20 +232,23 @@ fn to_both(partition: i32) -> corelog_cluster::Reassignment {
     }
 }
 
-async fn yields(cluster: &Cluster, sender: &Node) -> bool {
-    let ask = |broker: Handle| async move { broker.sample().await };
-    let sample = sender.call(&cluster.rt, HEALED_WITHIN, ask).await;
-    let lags = sample.expect("the sender lives").lags;
+/// Returns whether the sender's metrics show that its transfer to node 1 yields to producers.
+async fn yields/*>is_yielding*/(cluster: &Cluster, sender: &Node) -> bool {
+    let request = |broker: Handle| async move { broker.sample().await };
+    let sample = sender.call(&cluster.rt, HEALED_WITHIN, request).await;
+    let lags = sample.expect("the sender is running").lags;
     lags.get(&NodeId(1)).is_some_and(|lag| lag.is_yielding)
 }
 
+/// Returns the total size of the node's segment files.
 fn segment_bytes(node: &Node) -> u64 {
     let files = node.host.disk(|disk| disk.files()).into_iter();
-    let segments = files.filter(|(path, _)| path.extension().is_some_and(|end| end == "log"));
+    let segments = files.filter(|(path, _)| path.extension().is_some_and(|extension| extension == "log"));
     segments.map(|(_, bytes)| bytes).sum()
 }
 
-async fn create(
+/// Creates a topic whose partitions all have their replicas on `nodes`. Returns the partitions.
+async fn create/*>create_topic_on*/(
     cluster: &Cluster,
     name: &str,
     nodes: &[i32],

@@ -1,4 +1,4 @@
-//! Compares what a compacted log reads with what was written.
+//! Compares the reads of a compacted log with the records that were written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,19 +11,20 @@ use corelog_rt::Shared;
 use super::facts::{Facts, Seen, apply, seen};
 use crate::log::model::Model;
 
-pub(super) struct Checker {
+/// Reads one group of a compacted log, and compares the results with the model.
+pub(super) struct Checker/*>CompactionChecker*/ {
     log: Log,
     id: GroupId,
     model: Shared<Model>,
 }
 
-/// What was read of a group at rest.
+/// The batches and records that reads of one group have returned.
 #[derive(Default)]
-struct Scanned {
+struct Scanned/*>ScannedLog*/ {
     headers: Vec<BatchHeader>,
     records: BTreeMap<Offset, Seen>,
-    /// What a reader of committed records has in the end.
-    state: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The value of each key, as a `read_committed` consumer has it after these reads.
+    state/*>committed_values*/: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Checker {
@@ -31,7 +32,9 @@ impl Checker {
         Self { log, id, model }
     }
 
-    fn facts(&self) -> Option<(Facts, Offset)> {
+    /// Returns the group's committed contents and its log start offset according to the model, or
+    /// `None` for an unknown group.
+    fn facts/*>expected_log*/(&self) -> Option<(Facts, Offset)> {
         self.model.with(|model| {
             let group = model.groups.get(&self.id)?;
             let entries = group.committed_entries();
@@ -39,216 +42,227 @@ impl Checker {
         })
     }
 
-    async fn read(&self, from: Offset, upto: Offset, bytes_max: u32) -> Result<Vec<Bytes>, Error> {
-        match self.log.read(self.id, from, upto, bytes_max, true)? {
+    /// Reads batches in `from..end` from memory or disk. The first batch may exceed `bytes_max`.
+    async fn read(&self, from: Offset, end: Offset, bytes_max: u32) -> Result<Vec<Bytes>, Error> {
+        match self.log.read(self.id, from, end, bytes_max, true)? {
             Read::Ready(parts) => Ok(parts),
             Read::Disk(plan) => plan.run(&self.log).await,
         }
     }
 
-    /// One random read while others work: what comes is what was written.
-    pub(super) async fn look(&self, random: &mut Random) {
-        let Some((facts, start)) = self.facts() else {
+    /// Reads at a random offset while the log is in use, and checks that the result was written
+    /// there.
+    pub(super) async fn look/*>check_random_read*/(&self, random: &mut Random) {
+        let Some((expected_log, start)) = self.facts() else {
             return;
         };
-        if facts.end <= start {
+        if expected_log.end <= start {
             return;
         }
-        let from = start.plus(random.below((facts.end.0 - start.0) as u64) as i64);
+        let from = start.plus(random.below((expected_log.end.0 - start.0) as u64) as i64);
         let bytes_max = [100, 3_000, 50_000][random.below(3) as usize];
-        match self.read(from, facts.end, bytes_max).await {
-            Ok(found) => {
+        match self.read(from, expected_log.end, bytes_max).await {
+            Ok(parts) => {
                 let mut scanned = Scanned::default();
-                self.take(&facts, from, &found, &mut scanned);
+                self.take(&expected_log, from, &parts, &mut scanned);
             }
             Err(error) => {
-                let moved = self.facts().is_none_or(|(_, start)| start > from);
-                let moved = moved && error.kind == Kind::OutOfRange;
-                assert!(moved, "{:?}: read at {from}: {error}", self.id);
+                // The only valid reason is that the log start has passed the offset during the
+                // read.
+                let was_trimmed = self.facts().is_none_or(|(_, start)| start > from);
+                let was_trimmed = was_trimmed && error.kind == Kind::OutOfRange;
+                assert!(was_trimmed, "{:?}: read at {from}: {error}", self.id);
             }
         }
     }
 
-    /// Each batch has the offsets of one that was written, each record is as it was. Gives the
-    /// offset behind the last.
-    fn take(&self, facts: &Facts, from: Offset, found: &[Bytes], into: &mut Scanned) -> Offset {
+    /// Asserts that each batch in `parts` has its original offsets, and that each record is
+    /// unchanged. Adds them to `scanned`, and returns the offset after the last batch.
+    fn take/*>check_batches*/(&self, expected_log: &Facts, from: Offset, parts: &[Bytes], scanned: &mut Scanned) -> Offset {
         let id = self.id;
         let mut next = from;
-        let bytes = found.concat();
+        let bytes = parts.concat();
         for batch in batches(&bytes) {
-            let (header, batch) = batch.expect("whole batches");
+            let (header, batch) = batch.expect("complete batches");
             assert!(
                 header.next_offset() > next,
                 "{id:?}: out of order at {next}"
             );
-            let written = facts.batches.get(&header.base_offset);
-            let same = written == Some(&header.next_offset());
-            assert!(same, "{id:?}: {header:?} was never written");
-            corelog_record::verify(batch).expect("a sound batch");
+            let written = expected_log.batches.get(&header.base_offset);
+            let has_same_offsets = written == Some(&header.next_offset());
+            assert!(has_same_offsets, "{id:?}: {header:?} was never written");
+            corelog_record::verify(batch).expect("a valid batch");
             next = header.next_offset();
-            into.headers.push(header);
+            scanned.headers.push(header);
             if header.attributes.is_control() {
-                EndMarker::parse(&header, batch).expect("a sound marker");
+                EndMarker::parse(&header, batch).expect("a valid marker");
                 continue;
             }
             for record in seen(batch) {
-                let written = facts.records.get(&record.offset);
+                let written = expected_log.records.get(&record.offset);
                 assert!(
                     written == Some(&record),
-                    "{id:?}: another record at {}",
+                    "{id:?}: the record at {} has changed",
                     record.offset
                 );
-                into.records.insert(record.offset, record);
+                scanned.records.insert(record.offset, record);
             }
         }
         next
     }
 
-    /// What a client does with one response to a reader of committed records.
-    fn read_committed(&self, facts: &Facts, from: Offset, found: &[Bytes], into: &mut Scanned) {
-        let bytes = found.concat();
-        let all: Vec<_> = batches(&bytes).flatten().collect();
-        let end = all.last().map_or(from, |(header, _)| header.next_offset());
-        let compacted = self.log.compacted_upto(self.id);
-        let named = |a: &&AbortedRange| a.last >= from && a.first < end && a.last >= compacted;
-        let mut named: Vec<AbortedRange> = facts.aborted.iter().filter(named).copied().collect();
-        named.sort_by_key(|a| a.first);
-        let mut named = named.into_iter().peekable();
-        let mut skipped: BTreeSet<ProducerId> = BTreeSet::new();
-        for (header, batch) in all {
-            while let Some(next) = named.next_if(|a| a.first <= header.last_offset()) {
-                skipped.insert(next.producer);
+    /// Applies the result of one read to the values in `scanned`, and skips aborted transactions as
+    /// a `read_committed` consumer does.
+    fn read_committed/*>apply_committed_records*/(&self, expected_log: &Facts, from: Offset, parts: &[Bytes], scanned: &mut Scanned) {
+        let bytes = parts.concat();
+        let read_batches: Vec<_> = batches(&bytes).flatten().collect();
+        let end = read_batches.last().map_or(from, |(header, _)| header.next_offset());
+        let compacted_end = self.log.compacted_upto(self.id);
+                // An aborted transaction that ended in the compacted segments has no records left.
+                let overlaps = |range: &&AbortedRange| range.last >= from && range.first < end && range.last >= compacted_end;
+                let mut aborted: Vec<_> = expected_log.aborted.iter().filter(overlaps).copied().collect();
+                aborted.sort_by_key(|range| range.first);
+                let mut aborted = aborted.into_iter().peekable();
+        let mut aborted_producers: BTreeSet<ProducerId> = BTreeSet::new();
+        for (header, batch) in read_batches {
+            while let Some(next) = aborted.next_if(|range| range.first <= header.last_offset()) {
+                aborted_producers.insert(next.producer);
             }
             if header.attributes.is_control() {
-                let marker = EndMarker::parse(&header, batch).expect("a sound marker");
+                let marker = EndMarker::parse(&header, batch).expect("a valid marker");
                 if marker.is_some_and(|marker| !marker.committed) {
-                    skipped.remove(&header.producer_id);
+                    aborted_producers.remove(&header.producer_id);
                 }
                 continue;
             }
-            let transactional = header.attributes.is_transactional();
-            if transactional && skipped.contains(&header.producer_id) {
+            let is_transactional = header.attributes.is_transactional();
+            if is_transactional && aborted_producers.contains(&header.producer_id) {
                 continue;
             }
-            let wanted = seen(batch)
+            let records = seen(batch)
                 .into_iter()
                 .filter(|record| record.offset >= from);
-            wanted.for_each(|record| apply(&mut into.state, &record));
+            records.for_each(|record| apply(&mut scanned.state, &record));
         }
     }
 
-    /// Everything, at rest.
+    /// Checks the entire group while nothing writes: its records, the last value of each key, the
+    /// producers' last batches, and lookups by offset and time.
     pub(super) async fn check_all(&self, random: &mut Random) {
-        let Some((facts, start)) = self.facts() else {
+        let Some((expected_log, start)) = self.facts() else {
             return;
         };
         let id = self.id;
-        let stable = facts.stable().max(start);
+        let last_stable = expected_log.stable().max(start);
         let mut scanned = Scanned::default();
         let mut from = start;
-        while from < facts.end {
-            let found = self.read(from, facts.end, 8_000).await;
-            let found = found.unwrap_or_else(|error| panic!("{id:?} is read at rest: {error}"));
-            let next = self.take(&facts, from, &found, &mut scanned);
+        while from < expected_log.end {
+            let parts = self.read(from, expected_log.end, 8_000).await;
+            let parts = parts.unwrap_or_else(|error| panic!("{id:?} is read at rest: {error}"));
+            let next = self.take(&expected_log, from, &parts, &mut scanned);
             if next == from {
                 break;
             }
             from = next;
         }
         let mut from = start;
-        while from < stable {
-            let found = self.read(from, stable, 8_000).await.expect("read above");
-            self.read_committed(&facts, from, &found, &mut scanned);
-            let bytes = found.concat();
+        while from < last_stable {
+            let parts = self.read(from, last_stable, 8_000).await.expect("the same range was just read");
+            self.read_committed(&expected_log, from, &parts, &mut scanned);
+            let bytes = parts.concat();
             match batches(&bytes).flatten().last() {
                 Some((header, _)) => from = header.next_offset(),
                 None => break,
             }
         }
-        let expected = facts.state(start, stable);
-        let differs = scanned
+        let expected = expected_log.state(start, last_stable);
+        let stale = scanned
             .state
             .iter()
-            .find(|(k, v)| expected.get(*k) != Some(v));
-        assert!(differs.is_none(), "{id:?}: a value came back: {differs:?}");
+            .find(|(key, value)| expected.get(*key) != Some(value));
+        assert!(stale.is_none(), "{id:?}: a deleted or replaced value is visible: {stale:?}");
         let lost = expected
             .keys()
             .find(|key| !scanned.state.contains_key(*key));
         assert!(lost.is_none(), "{id:?}: a value is lost: {lost:?}");
-        self.check_producers(&facts, start, &scanned);
-        self.check_places(&facts, start, &scanned, random).await;
-        self.check_times(&facts, start, &scanned, random).await;
+        self.check_producers(&expected_log, start, &scanned);
+        self.check_places(&expected_log, start, &scanned, random).await;
+        self.check_times(&expected_log, start, &scanned, random).await;
     }
 
-    fn check_producers(&self, facts: &Facts, start: Offset, scanned: &Scanned) {
-        for (producer, last) in &facts.last {
+    /// Asserts that compaction has kept the header of each producer's last batch, unless the log
+    /// start has passed it.
+    fn check_producers(&self, expected_log: &Facts, start: Offset, scanned: &Scanned) {
+        for (producer, last) in &expected_log.last {
             let Some(offset) = last.offset.filter(|offset| *offset >= start) else {
                 continue;
             };
-            let kept = scanned
+            let is_kept = scanned
                 .headers
                 .iter()
-                .any(|h| h.producer_id == *producer && h.last_offset() == offset);
+                .any(|header| header.producer_id == *producer && header.last_offset() == offset);
             assert!(
-                kept,
+                is_kept,
                 "{:?}: the last batch of {producer:?} is lost",
                 self.id
             );
         }
     }
 
-    /// A read at any offset begins with the batch that has it, or with the next that is left.
-    async fn check_places(
+    /// Asserts that reads at random offsets start with the batch that contains the offset, or with
+    /// the next remaining one.
+    async fn check_places/*>check_offset_lookups*/(
         &self,
-        facts: &Facts,
+        expected_log: &Facts,
         start: Offset,
         scanned: &Scanned,
         random: &mut Random,
     ) {
         for _ in 0..10 {
-            if facts.end <= start {
+            if expected_log.end <= start {
                 return;
             }
-            let from = start.plus(random.below((facts.end.0 - start.0) as u64) as i64);
-            let found = self.read(from, facts.end, 1).await.expect("read at rest");
-            let bytes = found.concat();
-            let first = batches(&bytes).flatten().next().map(|(h, _)| h.base_offset);
-            let expected = scanned.headers.iter().find(|h| h.next_offset() > from);
-            let expected = expected.map(|h| h.base_offset);
+            let from = start.plus(random.below((expected_log.end.0 - start.0) as u64) as i64);
+            let parts = self.read(from, expected_log.end, 1).await.expect("a read of an idle log succeeds");
+            let bytes = parts.concat();
+            let first = batches(&bytes).flatten().next().map(|(header, _)| header.base_offset);
+            let expected = scanned.headers.iter().find(|header| header.next_offset() > from);
+            let expected = expected.map(|header| header.base_offset);
             assert_eq!(first, expected, "{:?}: read at {from}", self.id);
         }
     }
 
-    async fn check_times(
+    /// Checks lookups of random timestamps, and of the largest one, against the remaining records.
+    async fn check_times/*>check_timestamp_lookups*/(
         &self,
-        facts: &Facts,
+        expected_log: &Facts,
         start: Offset,
         scanned: &Scanned,
         random: &mut Random,
     ) {
-        let times: Vec<TimestampMs> = facts.records.values().map(|r| r.time).collect();
-        let markers = |offset: &Offset| !scanned.records.contains_key(offset);
-        // The start may lie inside of a batch.
-        let left = || scanned.records.range(start..).map(|(_, record)| record);
+        let times: Vec<TimestampMs> = expected_log.records.values().map(|record| record.time).collect();
+        let is_marker = |offset: &Offset| !scanned.records.contains_key(offset);
+        // The log start may lie inside a batch.
+        let remaining = || scanned.records.range(start..).map(|(_, record)| record);
         for _ in 0..5 {
             let Some(time) = times.get(random.below(times.len().max(1) as u64) as usize) else {
                 return;
             };
-            let found = self.log.offset_at_time(self.id, *time, facts.end).await;
-            let found = found.expect("sought at rest");
-            let expected = left().find(|r| r.time >= *time);
-            let expected = expected.map(|r| (r.offset, r.time));
-            // A marker has a time, too.
-            let other = found.is_some_and(|(offset, _)| markers(&offset));
+            let actual = self.log.offset_at_time(self.id, *time, expected_log.end).await;
+            let actual = actual.expect("a lookup in an idle log succeeds");
+            let expected = remaining().find(|record| record.time >= *time);
+            let expected = expected.map(|record| (record.offset, record.time));
+            // A transaction marker has a timestamp too, so the lookup may return it.
+            let is_at_marker = actual.is_some_and(|(offset, _)| is_marker(&offset));
             assert!(
-                found == expected || other,
-                "{:?}: {found:?} {expected:?}",
+                actual == expected || is_at_marker,
+                "{:?}: {actual:?} {expected:?}",
                 self.id
             );
         }
-        let largest = self.log.max_timestamp(self.id, facts.end).await;
-        let largest = largest.expect("sought at rest").map(|(_, time)| time);
-        let expected = left().map(|r| r.time).max();
+        let largest = self.log.max_timestamp(self.id, expected_log.end).await;
+        let largest = largest.expect("a lookup in an idle log succeeds").map(|(_, time)| time);
+        let expected = remaining().map(|record| record.time).max();
         assert!(
             largest >= expected,
             "{:?}: {largest:?} {expected:?}",
@@ -256,34 +270,35 @@ impl Checker {
         );
     }
 
-    /// Compaction has nothing to do: below its end, of each key only the last is left.
+    /// Asserts that the compacted segments hold only the last record of each key. Returns the
+    /// number of removed records. Compaction must have finished.
     pub(super) async fn check_compacted(&self) -> u64 {
-        let Some((facts, start)) = self.facts() else {
+        let Some((expected_log, start)) = self.facts() else {
             return 0;
         };
         let end = self.log.compacted_upto(self.id);
-        let mut last: BTreeMap<&[u8], Offset> = BTreeMap::new();
-        let below = facts.records.range(..end);
-        for (offset, record) in below.clone() {
-            if !facts.aborted_records.contains(offset) {
-                last.insert(&record.key, *offset);
+        let mut last_offsets: BTreeMap<&[u8], Offset> = BTreeMap::new();
+        let written = expected_log.records.range(..end);
+        for (offset, record) in written.clone() {
+            if !expected_log.aborted_records.contains(offset) {
+                last_offsets.insert(&record.key, *offset);
             }
         }
         let mut scanned = Scanned::default();
         let mut from = start;
         while from < end {
-            let found = self.read(from, end, 50_000).await.expect("read at rest");
-            let next = self.take(&facts, from, &found, &mut scanned);
+            let parts = self.read(from, end, 50_000).await.expect("a read of an idle log succeeds");
+            let next = self.take(&expected_log, from, &parts, &mut scanned);
             if next == from {
                 break;
             }
             from = next;
         }
         for (offset, record) in scanned.records.range(start..end.max(start)) {
-            let is_last = last.get(&record.key[..]) == Some(offset);
-            assert!(is_last, "{:?}: {offset} should be gone", self.id);
+            let is_last = last_offsets.get(&record.key[..]) == Some(offset);
+            assert!(is_last, "{:?}: compaction has not removed offset {offset}", self.id);
         }
-        let gone = below.filter(|(offset, _)| !scanned.records.contains_key(*offset));
-        gone.count() as u64
+        let removed = written.filter(|(offset, _)| !scanned.records.contains_key(*offset));
+        removed.count() as u64
     }
 }

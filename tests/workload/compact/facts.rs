@@ -1,4 +1,5 @@
-//! What follows from a group's entries: the naive side of the comparison.
+//! Derives the expected records and transactions from a group's entries, in the simplest possible
+//! way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,37 +10,42 @@ use corelog_rt::Shared;
 
 use crate::log::model::Model;
 
-pub(super) const SECTION_BYTES_MAX: usize = 1 << 20;
+/// The limit on the decompressed records of one batch.
+pub(super) const SECTION_BYTES_MAX/*>DECOMPRESSED_BYTES_MAX*/: usize = 1 << 20;
 
 /// A record as a client sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Seen {
+pub(super) struct Seen/*>DecodedRecord*/ {
     pub offset: Offset,
-    pub time: TimestampMs,
+    pub time/*>timestamp*/: TimestampMs,
     pub key: Vec<u8>,
+    /// The value, or `None` for a tombstone.
     pub value: Option<Vec<u8>>,
 }
 
+/// The records, transactions and producers of a group's log, as if it were never compacted.
 #[derive(Default)]
-pub(super) struct Facts {
-    /// Of batches that are no markers.
+pub(super) struct Facts/*>ExpectedLog*/ {
+    /// All records except transaction markers. Only [`Facts::with_records`] fills this.
     pub records: BTreeMap<Offset, Seen>,
-    /// Those that belong to aborted transactions.
+    /// The offsets of the records of aborted transactions.
     pub aborted_records: BTreeSet<Offset>,
-    /// Batches by their base offset, with the offset after them.
-    pub batches: BTreeMap<Offset, Offset>,
-    pub aborted: Vec<AbortedRange>,
-    pub last: BTreeMap<ProducerId, LastOf>,
-    /// Where open transactions begin.
-    pub open: BTreeMap<ProducerId, Offset>,
-    pub end: Offset,
+    /// The end offset (exclusive) of each batch, by its base offset.
+    pub batches/*>batch_ends*/: BTreeMap<Offset, Offset>,
+    pub aborted/*>aborted_transactions*/: Vec<AbortedRange>,
+    /// The epoch and the last offset of each producer.
+    pub last/*>producers*/: BTreeMap<ProducerId, LastOf>,
+    /// The first offset of each producer's open transaction.
+    pub open/*>open_transactions*/: BTreeMap<ProducerId, Offset>,
+    /// The offset after the last entry.
+    pub end/*>end_offset*/: Offset,
 }
 
-/// The records of a batch.
-pub(super) fn seen(batch: &[u8]) -> Vec<Seen> {
-    let records = records(batch, SECTION_BYTES_MAX).expect("a sound batch");
+/// Decodes the records of a valid batch. Each must have a key.
+pub(super) fn seen/*>decode_records*/(batch: &[u8]) -> Vec<Seen> {
+    let records = records(batch, SECTION_BYTES_MAX).expect("a valid batch");
     let records = records.iter().map(|record| {
-        let record = record.expect("a sound record");
+        let record = record.expect("a valid record");
         Seen {
             offset: record.offset,
             time: record.timestamp,
@@ -51,24 +57,26 @@ pub(super) fn seen(batch: &[u8]) -> Vec<Seen> {
 }
 
 impl Facts {
-    /// Without the records: that takes long.
-    pub(super) fn of(entries: &[Entry]) -> Self {
-        let mut facts = Self::default();
+    /// Derives the batches, producers and transactions of `entries`. It doesn't decode the records,
+    /// which is slow.
+    pub(super) fn of/*>without_records*/(entries: &[Entry]) -> Self {
+        let mut expected = Self::default();
         for entry in entries {
-            facts.end = entry.next_offset;
+            expected.end = entry.next_offset;
             if entry.kind == EntryKind::Batch {
-                facts.add(entry);
+                expected.add(entry);
             }
         }
-        facts
+        expected
     }
 
-    fn add(&mut self, entry: &Entry) {
-        let header = BatchHeader::parse(&entry.data).expect("a sound batch");
+    /// Updates the batches, producers and transactions with one batch entry.
+    fn add/*>add_batch*/(&mut self, entry: &Entry) {
+        let header = BatchHeader::parse(&entry.data).expect("a valid batch");
         self.batches
             .insert(header.base_offset, header.next_offset());
         let producer = header.producer_id;
-        let marker = EndMarker::parse(&header, &entry.data).expect("a sound marker");
+        let marker = EndMarker::parse(&header, &entry.data).expect("a valid marker");
         if let Some(marker) = marker {
             self.end_transaction(&header, marker);
             return;
@@ -85,13 +93,14 @@ impl Facts {
         }
     }
 
+    /// Closes the producer's open transaction, and remembers its range if the marker aborts it.
     fn end_transaction(&mut self, header: &BatchHeader, marker: EndMarker) {
         let producer = header.producer_id;
-        let fresh = LastOf {
+        let without_batch = LastOf {
             epoch: header.producer_epoch,
             offset: None,
         };
-        self.last.entry(producer).or_insert(fresh);
+        self.last.entry(producer).or_insert(without_batch);
         let Some(first) = self.open.remove(&producer) else {
             return;
         };
@@ -105,58 +114,61 @@ impl Facts {
         });
     }
 
-    /// Where a reader of committed records must stop.
-    pub(super) fn stable(&self) -> Offset {
+    /// Returns the offset at which a `read_committed` consumer must stop.
+    pub(super) fn stable/*>last_stable_offset*/(&self) -> Offset {
         self.open.values().min().copied().unwrap_or(self.end)
     }
 
-    /// With the records, and which of them were aborted: those of the producer within its
-    /// transaction.
+    /// Derives everything from `entries`, including the records and which of them were aborted.
     pub(super) fn with_records(entries: &[Entry]) -> Self {
-        let mut facts = Self::of(entries);
-        for entry in entries.iter().filter(|e| e.kind == EntryKind::Batch) {
-            let header = BatchHeader::parse(&entry.data).expect("a sound batch");
+        let mut expected = Self::of(entries);
+        for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Batch) {
+            let header = BatchHeader::parse(&entry.data).expect("a valid batch");
             if header.attributes.is_control() {
                 continue;
             }
-            let within = |a: &AbortedRange| {
-                let inside = (a.first..a.last).contains(&header.base_offset);
-                a.producer == header.producer_id && inside
+            let contains_batch = |range: &AbortedRange| {
+                let inside = (range.first..range.last).contains(&header.base_offset);
+                range.producer == header.producer_id && inside
             };
-            let transactional = header.attributes.is_transactional();
-            let aborted = transactional && facts.aborted.iter().any(within);
+            let is_transactional = header.attributes.is_transactional();
+            let is_aborted = is_transactional && expected.aborted.iter().any(contains_batch);
             for record in seen(&entry.data) {
-                if aborted {
-                    facts.aborted_records.insert(record.offset);
+                if is_aborted {
+                    expected.aborted_records.insert(record.offset);
                 }
-                facts.records.insert(record.offset, record);
+                expected.records.insert(record.offset, record);
             }
         }
-        facts
+        expected
     }
 
-    /// The value of each key once everything in `from..upto` was read that was not aborted.
-    pub(super) fn state(&self, from: Offset, upto: Offset) -> BTreeMap<Vec<u8>, Vec<u8>> {
-        let counts = self.records.range(from..upto.max(from));
-        let counts = counts.filter(|(offset, _)| !self.aborted_records.contains(offset));
-        let mut state = BTreeMap::new();
-        counts.for_each(|(_, record)| apply(&mut state, record));
-        state
+    /// Returns the value of each key after all records in `from..end` that were not aborted.
+    pub(super) fn state/*>latest_values*/(&self, from: Offset, end: Offset) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        let records = self.records.range(from..end.max(from));
+        let records = records.filter(|(offset, _)| !self.aborted_records.contains(offset));
+        let mut values = BTreeMap::new();
+        records.for_each(|(_, record)| apply(&mut values, record));
+        values
     }
 }
 
-pub(super) fn apply(state: &mut BTreeMap<Vec<u8>, Vec<u8>>, record: &Seen) {
+/// Sets the value of the record's key, or removes the key if the record is a tombstone.
+pub(super) fn apply/*>apply_record*/(values: &mut BTreeMap<Vec<u8>, Vec<u8>>, record: &Seen) {
     match &record.value {
-        Some(value) => drop(state.insert(record.key.clone(), value.clone())),
-        None => drop(state.remove(&record.key)),
+        Some(value) => drop(values.insert(record.key.clone(), value.clone())),
+        None => drop(values.remove(&record.key)),
     }
 }
 
-/// Tells a log what the model's committed entries say.
-pub(super) struct Told(pub Shared<Model>);
+/// Supplies the log with the aborted transactions and the producers of the model's committed
+/// entries.
+pub(super) struct Told/*>ModelCheckpoints*/(pub Shared<Model>);
 
 impl Told {
-    fn facts(&self, group: GroupId) -> Facts {
+    /// Returns the producers and transactions of a group's committed entries. An unknown group has
+    /// none.
+    fn facts/*>expected_log*/(&self, group: GroupId) -> Facts {
         self.0.with(|model| match model.groups.get(&group) {
             Some(group) => Facts::of(group.committed_entries()),
             None => Facts::default(),
@@ -169,9 +181,9 @@ impl Checkpoints for Told {
         None
     }
 
-    fn aborted(&self, group: GroupId, from: Offset, upto: Offset) -> Vec<AbortedRange> {
+    fn aborted(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange> {
         let mut aborted = self.facts(group).aborted;
-        aborted.retain(|a| a.last >= from && a.first < upto);
+        aborted.retain(|range| range.last >= from && range.first < end);
         aborted
     }
 

@@ -1,13 +1,15 @@
-//! One node's log whose groups are compacted, through kills and power losses.
+//! The workload `compact`: one node's log compacts its groups through kills and power losses.
 //!
-//! Property, against a model that keeps everything: what is read is what was written at its offset,
-//! in batches that kept their offsets; the last value of each key is there, and no value comes back
-//! behind its tombstone; a reader of committed records sees all of those and nothing that was
-//! aborted; each producer's last batch has its header; and once compaction has nothing left to do,
-//! exactly the last record of each key is left below.
+//! Properties, checked against a model that keeps every record:
+//!
+//! - A read returns what was written at its offset, in batches that have kept their offsets.
+//! - The last value of each key remains, and no value reappears after its tombstone.
+//! - A `read_committed` consumer sees all of those values, and no aborted record.
+//! - The header of each producer's last batch remains.
+//! - When compaction has finished, the compacted segments hold only the last record of each key.
 
 mod checker;
-mod facts;
+mod facts/*>expected_log*/;
 mod run;
 mod writer;
 

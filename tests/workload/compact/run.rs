@@ -1,4 +1,4 @@
-//! The lives of one node whose groups are compacted.
+//! One run of the workload `compact`: starts and crashes a node several times, and checks its log.
 
 use std::time::Duration;
 
@@ -14,31 +14,40 @@ use crate::log::boot::{Kit, boot};
 use crate::log::model::Model;
 use crate::placement::{random_durability, small_options};
 
-const GROUPS: u64 = 2;
-const PATIENCE: Duration = Duration::from_secs(600);
+/// The number of Raft groups in the log.
+const GROUPS/*>GROUP_COUNT*/: u64 = 2;
+/// The simulated time after which a start or a check counts as hanging.
+const PATIENCE/*>HANG_TIMEOUT*/: Duration = Duration::from_secs(600);
+/// Compaction counts as finished after this many consecutive requests without a new pass.
+const IDLE_ROUNDS_MIN: u32 = 5;
+/// The number of passes at which compaction counts as endless.
+const PASSES_MAX: u64 = 5_000;
 
-/// What a seed did.
+/// The statistics of one seed of the workload `compact`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Report {
+pub struct Report/*>CompactionReport*/ {
+    /// A hash of the run's events. Two runs of one seed have the same hash.
     pub trace_hash: u64,
+    /// How often the log reported entries as persisted.
     pub acknowledged: u64,
     pub kills: u32,
     pub power_losses: u32,
-    /// Passes of compaction that came to their end.
+    /// The number of completed compaction passes.
     pub passes: u64,
-    pub given_up: u64,
-    /// Records that were gone in the end.
-    pub removed: u64,
+    pub given_up/*>abandoned_passes*/: u64,
+    /// The number of records that were removed by the end of the run.
+    pub removed/*>removed_records*/: u64,
 }
 
-/// How a run differs from the usual.
+/// The options of the workload `compact`.
 #[derive(Clone, Copy, Default)]
-pub struct Setting {
-    /// No life ends by a power loss: for what a process alone must survive.
+pub struct Setting/*>CompactionRunOptions*/ {
+    /// Whether every crash is a kill, and never a power loss.
     pub keeps_power: bool,
 }
 
-fn options(random: &mut Random) -> Options {
+/// Draws small log options for a run.
+fn options/*>random_log_options*/(random: &mut Random) -> Options {
     let small = small_options();
     Options {
         tail_cache_bytes_max: [0, 16 << 10, 256 << 10][random.below(3) as usize],
@@ -47,38 +56,39 @@ fn options(random: &mut Random) -> Options {
             bytes_ahead_min: 16 << 10,
             ..small.bulk
         },
-        // Some hold a handful of keys: then a pass ends within a segment.
+        // 1 KiB holds only a few keys, so that a pass ends in the middle of a segment.
         compaction_bytes_max: [1 << 10, 64 << 10][random.below(2) as usize],
         ..small
     }
 }
 
-fn config(random: &mut Random) -> GroupConfig {
-    let ms =
-        |random: &mut Random, of: [u64; 3]| Duration::from_millis(of[random.below(3) as usize]);
+/// Draws the segment size and the compaction settings for all groups of a run.
+fn config/*>random_group_config*/(random: &mut Random) -> GroupConfig {
+    let pick_ms =
+        |random: &mut Random, choices: [u64; 3]| Duration::from_millis(choices[random.below(3) as usize]);
     GroupConfig {
         segment_bytes_max: [6 << 10, 12 << 10, 24 << 10][random.below(3) as usize],
         retention_age: None,
         compaction: Some(CompactionConfig {
-            lag_min: ms(random, [0, 0, 50]),
-            lag_max: random.chance(300).then(|| ms(random, [10, 50, 200])),
+            lag_min: pick_ms(random, [0, 0, 50]),
+            lag_max: random.chance(300).then(|| pick_ms(random, [10, 50, 200])),
             dirty_ppm_min: [0, 200_000, 500_000][random.below(3) as usize],
-            delete_retention: ms(random, [0, 30, 3_600_000]),
+            delete_retention: pick_ms(random, [0, 30, 3_600_000]),
         }),
         ..GroupConfig::default()
     }
 }
 
-/// Runs one seed.
+/// Runs one seed of the workload `compact`.
 ///
 /// # Panics
-/// If the property does not hold.
-pub fn run(seed: u64, setting: &Setting) -> Report {
+/// If the compacted log differs from the model.
+pub fn run(seed: u64, run_options: &Setting) -> Report {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let driver = sim.add_host();
     let host = sim.add_host();
     let mut random = sim.fork_random();
-    let kit = Kit {
+    let boot_config = Kit {
         options: options(&mut random),
         config: config(&mut random),
         checkpoints: |model| Box::new(Told(model)),
@@ -88,8 +98,8 @@ pub fn run(seed: u64, setting: &Setting) -> Report {
         host: host.clone(),
         model: Shared::new(Model::default()),
         keys: 2 + random.below(30),
-        kit,
-        setting: *setting,
+        kit: boot_config,
+        setting: *run_options,
         report: Report::default(),
         random,
     };
@@ -99,19 +109,24 @@ pub fn run(seed: u64, setting: &Setting) -> Report {
     report
 }
 
-struct Node {
+/// One run of the workload: the host of the log, and the model that outlasts its crashes.
+struct Node/*>CompactionRun*/ {
+    /// The runtime that controls the run, on a host that never crashes.
     driver: Runtime,
+    /// The host of the log under test.
     host: Host,
     model: Shared<Model>,
-    keys: u64,
-    kit: Kit,
-    setting: Setting,
+    /// The number of distinct record keys.
+    keys/*>key_count*/: u64,
+    kit/*>boot_config*/: Kit,
+    setting/*>run_options*/: Setting,
     report: Report,
     random: Random,
 }
 
 impl Node {
-    async fn live(mut self) -> Report {
+    /// Runs several rounds that end in a crash. Then compacts everything, and checks the result.
+    async fn live/*>run*/(mut self) -> Report {
         let random = &mut self.random;
         self.model.with(|model| {
             for _ in 0..GROUPS {
@@ -123,7 +138,7 @@ impl Node {
         for _ in 0..3 + self.random.below(4) {
             self.round().await;
         }
-        let log = self.start(None).await.expect("it is not cut short");
+        let log = self.start(None).await.expect("the last start is not interrupted");
         self.check_all(&log).await;
         self.compact_all(&log).await;
         self.check_all(&log).await;
@@ -132,19 +147,20 @@ impl Node {
         self.report
     }
 
-    /// One life of the node: it starts, works, and ends in one of several ways.
-    async fn round(&mut self) {
-        let cut_short = self.random.chance(150).then(|| {
-            let us = self.random.below(20_000);
-            Duration::from_micros(us)
+    /// Starts the node, checks it, lets it work, and ends it by a kill or a power loss. Sometimes
+    /// the crash comes during the start.
+    async fn round/*>run_round*/(&mut self) {
+        let interrupt_after = self.random.chance(150).then(|| {
+            let delay_us = self.random.below(20_000);
+            Duration::from_micros(delay_us)
         });
-        if let Some(log) = self.start(cut_short).await {
+        if let Some(log) = self.start(interrupt_after).await {
             self.check_all(&log).await;
             self.work(&log);
-            let ms = 1 + self.random.below(150);
-            self.driver.sleep(Duration::from_millis(ms)).await;
+            let work_ms = 1 + self.random.below(150);
+            self.driver.sleep(Duration::from_millis(work_ms)).await;
             let stats = log.core_stats();
-            assert!(!stats.fenced, "a sound disk fences nothing");
+            assert!(!stats.fenced, "the log is fenced on a healthy disk");
             self.report.passes += stats.compaction.passes;
             self.report.given_up += stats.compaction.given_up;
         }
@@ -158,20 +174,21 @@ impl Node {
         }
     }
 
-    async fn start(&mut self, cut_short: Option<Duration>) -> Option<Log> {
+    /// Recovers and opens the log. Returns `None` if `interrupt_after` passes first.
+    async fn start(&mut self, interrupt_after: Option<Duration>) -> Option<Log> {
         let rt = self.host.runtime(CoreId(0));
         let (tx, rx) = oneshot();
         let booting = boot(rt.clone(), 1, self.kit.clone(), self.model.clone());
         rt.spawn(async move {
-            // The driver may have given up.
+            // The driver drops the receiver after its timeout.
             let _ = tx.send(booting.await);
         });
-        match timeout(&self.driver, cut_short.unwrap_or(PATIENCE), rx).await {
+        match timeout(&self.driver, interrupt_after.unwrap_or(PATIENCE), rx).await {
             Ok(Some(Ok(logs))) => logs.into_iter().next(),
             Ok(Some(Err(error))) => panic!("start: {error}"),
             Ok(None) => panic!("the boot was dropped"),
             Err(_) => {
-                assert!(cut_short.is_some(), "the start hangs");
+                assert!(interrupt_after.is_some(), "the start hangs");
                 None
             }
         }
@@ -186,25 +203,26 @@ impl Node {
         }
     }
 
-    fn work(&mut self, log: &Log) {
+    /// Spawns the tasks that handle the log's events, request compaction, and write.
+    fn work/*>spawn_writers*/(&mut self, log: &Log) {
         let rt = self.host.runtime(CoreId(0));
         let writer = self.writer(log);
-        let one = self.random.next_u64();
-        let two = self.random.next_u64();
+        let compaction_seed = self.random.next_u64();
+        let writer_seed = self.random.next_u64();
         rt.spawn(writer.clone().pump());
-        rt.spawn(writer.clone().compact(Random::new(one)));
-        rt.spawn(writer.work(Random::new(two)));
+        rt.spawn(writer.clone().compact(Random::new(compaction_seed)));
+        rt.spawn(writer.work(Random::new(writer_seed)));
     }
 
-    /// Runs something on the node's core and waits for it.
+    /// Runs `task` on the node's core, and returns its result.
     async fn on_core<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> T {
         let (tx, rx) = oneshot();
         self.host.runtime(CoreId(0)).spawn(async move {
-            // The driver waits for it.
+            // The driver drops the receiver after its timeout.
             let _ = tx.send(task.await);
         });
-        let done = timeout(&self.driver, PATIENCE, rx).await;
-        done.ok().flatten().expect("it hangs")
+        let result = timeout(&self.driver, PATIENCE, rx).await;
+        result.ok().flatten().expect("the task finishes in time")
     }
 
     fn groups(&self) -> Vec<GroupId> {
@@ -212,6 +230,7 @@ impl Node {
             .with(|model| model.groups.keys().copied().collect())
     }
 
+    /// Compares the contents of every group with the model.
     async fn check_all(&mut self, log: &Log) {
         for id in self.groups() {
             let checker = Checker::new(log.clone(), id, self.model.clone());
@@ -221,15 +240,17 @@ impl Node {
         }
     }
 
+    /// Asserts that every group is fully compacted, and adds the removed records to the report.
     async fn check_compacted(&mut self, log: &Log) {
         for id in self.groups() {
             let checker = Checker::new(log.clone(), id, self.model.clone());
-            let checked = self.on_core(async move { checker.check_compacted().await });
-            self.report.removed += checked.await;
+            let removed = self.on_core(async move { checker.check_compacted().await });
+            self.report.removed += removed.await;
         }
     }
 
-    /// Until it has nothing to do: of everything, without waiting.
+    /// Removes the minimum lag and dirty ratio of all groups, and requests compaction until no more
+    /// passes run.
     async fn compact_all(&mut self, log: &Log) {
         for id in self.groups() {
             let mut config = self.kit.config.clone();
@@ -239,27 +260,27 @@ impl Node {
             }
             log.configure(id, config);
         }
-        // What was deleted before goes once the log's start may pass it, which these passes ask for: one of
-        // each group may find that its segments are gone.
-        let groups = self.groups().len() as u64;
+        // These passes request a new log start, which removes segments whose records were deleted
+        // earlier. So one pass per group may find that its segments are gone.
+        let group_count = self.groups().len() as u64;
         let writer = self.writer(log);
-        let mut quiet = 0;
-        let before = log.core_stats().compaction;
-        let mut passes = before.passes;
-        while quiet < 5 {
-            let asking = writer.clone();
-            self.on_core(async move { asking.ask_for_compaction() })
+        let mut idle_rounds = 0;
+        let stats_before = log.core_stats().compaction;
+        let mut passes = stats_before.passes;
+        while idle_rounds < IDLE_ROUNDS_MIN {
+            let requester = writer.clone();
+            self.on_core(async move { requester.ask_for_compaction() })
                 .await;
             self.driver.sleep(Duration::from_millis(200)).await;
             let stats = log.core_stats().compaction;
-            quiet = if stats.passes == passes { quiet + 1 } else { 0 };
+            idle_rounds = if stats.passes == passes { idle_rounds + 1 } else { 0 };
             passes = stats.passes;
-            let given_up = stats.given_up - before.given_up;
+            let abandoned = stats.given_up - stats_before.given_up;
             assert!(
-                given_up <= groups,
-                "{given_up} passes are given up, and nothing is in the way"
+                abandoned <= group_count,
+                "{abandoned} compaction passes were abandoned on an idle log"
             );
-            assert!(passes < 5_000, "compaction comes to no end");
+            assert!(passes < PASSES_MAX, "compaction does not finish");
         }
         self.report.passes += passes;
     }

@@ -1,4 +1,5 @@
-//! What the groups are put through: keyed records, tombstones, transactions, moved starts, passes.
+//! The operations of the workload `compact`: keyed records, tombstones, transactions, trims and
+//! compaction requests.
 
 use std::time::Duration;
 
@@ -15,20 +16,23 @@ use super::checker::Checker;
 use super::facts::Facts;
 use crate::log::model::{GroupModel, Model};
 
-/// More entries make the naive side slow.
+/// The maximum number of entries per group. More would make the model slow.
 const ENTRIES_MAX: usize = 500;
-const EPOCH: ProducerEpoch = ProducerEpoch(0);
+/// The epoch of all producers.
+const EPOCH/*>PRODUCER_EPOCH*/: ProducerEpoch = ProducerEpoch(0);
 
+/// Applies random operations to a compacted log and to its model.
 #[derive(Clone)]
-pub(super) struct Writer {
+pub(super) struct Writer/*>KeyedWriter*/ {
     pub rt: Runtime,
     pub log: Log,
     pub model: Shared<Model>,
-    pub keys: u64,
+    /// The number of distinct record keys.
+    pub keys/*>key_count*/: u64,
 }
 
-/// What a log may answer to what it cannot take.
-fn may_refuse(kind: Kind) -> bool {
+/// Returns whether a log may refuse a valid write with this kind of error.
+fn may_refuse/*>is_valid_refusal*/(kind: Kind) -> bool {
     matches!(
         kind,
         Kind::Fenced | Kind::DiskFull | Kind::Overloaded | Kind::Closed | Kind::Io
@@ -41,13 +45,14 @@ impl Writer {
             .with(|model| model.groups.keys().copied().collect())
     }
 
-    fn with<O>(&self, id: GroupId, visit: impl FnOnce(&mut GroupModel) -> O) -> Option<O> {
+    /// Calls `visit` on a group's model. Returns `None` if the group doesn't exist.
+    fn with/*>with_group*/<O>(&self, id: GroupId, visit: impl FnOnce(&mut GroupModel) -> O) -> Option<O> {
         self.model
             .with(|model| model.groups.get_mut(&id).map(visit))
     }
 
-    /// Hears what became durable, and commits it.
-    pub(super) async fn pump(self) {
+    /// Applies the log's events to the model forever, and commits all persisted entries.
+    pub(super) async fn pump/*>handle_events*/(self) {
         loop {
             let events = self.log.events().await;
             for event in &events {
@@ -65,16 +70,18 @@ impl Writer {
         }
     }
 
-    /// Asks for compaction again and again, as a broker does.
-    pub(super) async fn compact(self, mut random: Random) {
+    /// Requests compaction at random intervals forever, as a broker does.
+    pub(super) async fn compact/*>compact_repeatedly*/(self, mut random: Random) {
         loop {
             self.ask_for_compaction();
-            let rest = Duration::from_micros(random.below(20_000));
-            self.rt.sleep(rest).await;
+            let pause = Duration::from_micros(random.below(20_000));
+            self.rt.sleep(pause).await;
         }
     }
 
-    pub(super) fn ask_for_compaction(&self) {
+    /// Requests the compaction of each group up to its last stable offset. Advances the log start
+    /// if the log needs that first.
+    pub(super) fn ask_for_compaction/*>request_compaction*/(&self) {
         for id in self.groups() {
             let stable = self.with(id, |group| Facts::of(group.committed_entries()).stable());
             let Some(stable) = stable else { continue };
@@ -85,18 +92,19 @@ impl Writer {
         }
     }
 
-    /// Works until the node goes down.
-    pub(super) async fn work(self, mut random: Random) {
+    /// Runs bursts of random operations until the node goes down.
+    pub(super) async fn work/*>run*/(self, mut random: Random) {
         loop {
             for _ in 0..1 + random.below(12) {
                 self.step(&mut random).await;
             }
-            let rest = Duration::from_micros(random.below(4000));
-            self.rt.sleep(rest).await;
+            let pause = Duration::from_micros(random.below(4000));
+            self.rt.sleep(pause).await;
         }
     }
 
-    async fn step(&self, random: &mut Random) {
+    /// Appends to, reads or trims a random group.
+    async fn step/*>random_step*/(&self, random: &mut Random) {
         let groups = self.groups();
         let id = groups[random.below(groups.len() as u64) as usize];
         match random.below(1000) {
@@ -109,16 +117,17 @@ impl Writer {
         }
     }
 
-    /// The log start moves to a committed record, as by DeleteRecords.
+    /// Moves the log start to a random offset in the first quarter of the committed records, as
+    /// DeleteRecords does.
     fn trim(&self, id: GroupId, random: &mut Random) {
         let target = self.with(id, |group| {
             let entries = group.committed_entries();
             let start = group.start().offset;
             let end = entries.last()?.next_offset;
-            let room = u64::try_from(end.0 - start.0)
+            let offset_count = u64::try_from(end.0 - start.0)
                 .ok()
-                .filter(|room| *room > 0)?;
-            Some(start.plus(random.below(room) as i64 / 4))
+                .filter(|offset_count| *offset_count > 0)?;
+            Some(start.plus(random.below(offset_count) as i64 / 4))
         });
         let Some(target) = target.flatten() else {
             return;
@@ -129,35 +138,38 @@ impl Writer {
         }
     }
 
-    fn append(&self, id: GroupId, random: &mut Random) {
-        let found = self.with(id, |group| {
-            let facts = Facts::of(&group.now);
+    /// Appends one random entry, sometimes in a new term. Does nothing once the group has
+    /// [`ENTRIES_MAX`] entries.
+    fn append/*>append_random_entry*/(&self, id: GroupId, random: &mut Random) {
+        let next = self.with(id, |group| {
+            let expected = Facts::of(&group.now);
             (group.now.len() < ENTRIES_MAX)
-                .then(|| (group.last_index().next(), group.term(), facts))
+                .then(|| (group.last_index().next(), group.term(), expected))
         });
-        let Some((index, term, facts)) = found.flatten() else {
+        let Some((index, term, expected)) = next.flatten() else {
             return;
         };
         let term = Term(term.0.max(1) + u64::from(random.chance(20)));
-        let (kind, data, count) = self.data(&facts, random);
-        let mut data = data;
+                let (kind, mut data, count) = self.data(&expected, random);
         if kind == EntryKind::Batch {
             let mut bytes = bytes::BytesMut::from(&data[..]);
-            stamp(&mut bytes, facts.end, LeaderEpoch::of(term));
+            stamp(&mut bytes, expected.end, LeaderEpoch::of(term));
             data = bytes.freeze();
         }
         let entry = Entry {
             index,
             term,
             kind,
-            base_offset: facts.end,
-            next_offset: facts.end.plus(count),
+            base_offset: expected.end,
+            next_offset: expected.end.plus(count),
             data,
         };
         self.put(id, entry);
     }
 
-    fn put(&self, id: GroupId, entry: Entry) {
+    /// Appends `entry` to the log, and to the model if the log accepts it. An entry of a new term
+    /// comes with a new hard state.
+    fn put/*>append_entry*/(&self, id: GroupId, entry: Entry) {
         if let Err(error) = self.log.admit(id, entry.data.len() as u64) {
             assert!(may_refuse(error.kind), "admit: {error}");
             return;
@@ -177,13 +189,15 @@ impl Writer {
         }
     }
 
-    /// Producer 0 is none, 1 is idempotent, the others write transactions.
-    fn data(&self, facts: &Facts, random: &mut Random) -> (EntryKind, Bytes, i64) {
+    /// Draws a leader's opening, a transaction marker or a batch of records. Returns the entry's
+    /// kind, its data and its number of offsets.
+    fn data/*>random_payload*/(&self, expected: &Facts, random: &mut Random) -> (EntryKind, Bytes, i64) {
         if random.chance(30) {
             return (EntryKind::Opening, Bytes::new(), 0);
         }
+        // 0 stands for no producer id, 1 is idempotent, and the others write transactions.
         let producer = ProducerId(random.below(5) as i64);
-        let is_open = facts.open.contains_key(&producer);
+        let is_open = expected.open.contains_key(&producer);
         if is_open && random.chance(400) {
             let marker = EndMarker {
                 committed: random.chance(500),
@@ -208,15 +222,16 @@ impl Writer {
         if producer.0 > 1 {
             builder.transactional();
         }
-        let most = if random.chance(100) { 30 } else { 4 };
-        let count = 1 + random.below(most);
+        let records_max = if random.chance(100) { 30 } else { 4 };
+        let count = 1 + random.below(records_max);
         for _ in 0..count {
             self.record(&mut builder, random);
         }
         (EntryKind::Batch, builder.finish().freeze(), count as i64)
     }
 
-    fn record(&self, builder: &mut BatchBuilder, random: &mut Random) {
+    /// Adds a record with a random key to the batch. One in five is a tombstone.
+    fn record/*>push_random_record*/(&self, builder: &mut BatchBuilder, random: &mut Random) {
         let key = random.below(self.keys).to_le_bytes();
         let mut value = vec![0; 8 + random.below(600) as usize];
         random.fill(&mut value);

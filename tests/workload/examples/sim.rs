@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use corelog_workload::cluster::{Copying, Loss, Repair};
 use corelog_workload::{cluster, compact, log, seeds};
 
-/// The workload `degraded` weighs the memory of nodes.
+/// Counts allocations, so that the workload `degraded` can measure the memory of nodes.
 #[global_allocator]
 static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
 
-/// They run under faults, and a checker judges what clients saw.
-const CHECKED: [&str; 14] = [
+/// The workloads that run under faults, with a checker for what the clients observed.
+const CHECKED/*>CHECKED_WORKLOADS*/: [&str; 14] = [
     "log",
     "moved",
     "compact",
@@ -29,31 +29,44 @@ const CHECKED: [&str; 14] = [
     "mirror",
     "switch",
 ];
-/// They give figures, of which the tests say how large they may be.
-const MEASURED: [&str; 9] = [
+/// The workloads that return measurements. The tests define their limits.
+const MEASURED/*>MEASURED_WORKLOADS*/: [&str; 9] = [
     "hang", "cut", "restart", "kill", "stop", "split", "repair", "chase", "yielding",
 ];
 
-/// Seeds among which one must have the steps that `--with` names.
-const SEARCHED_MAX: usize = 20_000;
-const SAY_EVERY: Duration = Duration::from_secs(10);
+/// The number of seeds among which one must have the steps that `--with` names.
+const SEARCHED_MAX/*>SEARCHED_SEEDS_MAX*/: usize = 20_000;
+/// The time between two progress lines.
+const SAY_EVERY/*>PROGRESS_INTERVAL*/: Duration = Duration::from_secs(10);
+/// Each seed's report is printed only if at most this many seeds run.
+const PRINTED_REPORTS_MAX: u64 = 20;
 
+/// The parsed command line.
 struct Arguments {
     workload: String,
-    seeds: u64,
-    first: u64,
+    seeds/*>seed_count*/: u64,
+    first/*>first_seed*/: u64,
+    /// The number of failed seeds after which no more are started.
     failures_max: usize,
-    /// Only seeds of `unguarded` run whose plan has all of these words.
-    with: Vec<String>,
+    /// The values of `--with`. A seed of `unguarded` runs only if its plan contains all of them.
+    with/*>required_steps*/: Vec<String>,
 }
 
-/// What all seeds went through so far; said every ten seconds.
+/// The faults and the acknowledged writes of one seed.
+#[derive(Clone, Copy)]
+struct SeedCounts {
+    power_losses: u32,
+    kills: u32,
+    acknowledged: u64,
+}
+
+/// The sums over all finished seeds, for the progress lines and the summary.
 struct Totals {
     seeds: u64,
     power_losses: u64,
     kills: u64,
     acknowledged: u64,
-    said: Instant,
+    said/*>last_printed*/: Instant,
 }
 
 impl Totals {
@@ -67,14 +80,15 @@ impl Totals {
         }
     }
 
-    fn add(&mut self, (power_losses, kills, acknowledged): (u32, u32, u64), of: u64) {
-        self.seeds += 1;
-        self.power_losses += u64::from(power_losses);
-        self.kills += u64::from(kills);
-        self.acknowledged += acknowledged;
+        /// Adds one of `seed_count` seeds, and prints a progress line if one is due.
+        fn add(&mut self, counts: SeedCounts, seed_count: u64) {
+            self.seeds += 1;
+            self.power_losses += u64::from(counts.power_losses);
+            self.kills += u64::from(counts.kills);
+            self.acknowledged += counts.acknowledged;
         if self.said.elapsed() >= SAY_EVERY {
             self.said = Instant::now();
-            eprintln!("{} of {of} seeds, {self}", self.seeds);
+            eprintln!("{} of {seed_count} seeds, {self}", self.seeds);
         }
     }
 }
@@ -94,8 +108,9 @@ impl fmt::Display for Totals {
     }
 }
 
-fn arguments() -> Option<Arguments> {
-    let mut found = Arguments {
+/// Parses the command line. Returns `None` if it is invalid.
+fn arguments/*>parse_arguments*/() -> Option<Arguments> {
+    let mut parsed = Arguments {
         workload: "log".into(),
         seeds: 200,
         first: 0,
@@ -103,26 +118,26 @@ fn arguments() -> Option<Arguments> {
         with: Vec::new(),
     };
     let mut words = std::env::args().skip(1);
-    while let Some(word) = words.next() {
+    while let Some(flag) = words.next() {
         let value = words.next()?;
-        match word.as_str() {
-            "--workload" => found.workload = value,
-            "--seeds" => found.seeds = value.parse().ok()?,
-            "--seed" => found.first = value.parse().ok()?,
-            "--failures" => found.failures_max = value.parse().ok()?,
-            "--with" => found.with.push(value),
+        match flag.as_str() {
+            "--workload" => parsed.workload = value,
+            "--seeds" => parsed.seeds = value.parse().ok()?,
+            "--seed" => parsed.first = value.parse().ok()?,
+            "--failures" => parsed.failures_max = value.parse().ok()?,
+            "--with" => parsed.with.push(value),
             _ => return None,
         }
     }
-    let name = found.workload.as_str();
+    let name = parsed.workload.as_str();
     let is_known = CHECKED.contains(&name) || MEASURED.contains(&name);
-    (is_known && (found.with.is_empty() || name == "unguarded")).then_some(found)
+    (is_known && (parsed.with.is_empty() || name == "unguarded")).then_some(parsed)
 }
 
-/// `name` is one of [`MEASURED`].
+/// Runs one seed of a workload in [`MEASURED`], and returns its measurements as text.
 fn measure(name: &str, seed: u64) -> String {
-    let pause = |loss| format!("{:?}", cluster::pause(seed, loss));
-    let repair = |repair| format!("{:?}", cluster::repair(seed, repair));
+    let pause = |kind| format!("{:?}", cluster::pause(seed, kind));
+    let repair = |limit| format!("{:?}", cluster::repair(seed, limit));
     match name {
         "hang" => format!("{:?}", cluster::hang(seed)),
         "cut" => format!("{:?}", cluster::cut(seed)),
@@ -132,16 +147,24 @@ fn measure(name: &str, seed: u64) -> String {
         "split" => pause(Loss::Cut),
         "yielding" => format!(
             "{:?}",
-            Copying::ALL.map(|why| (why, cluster::yielding(seed, why)))
+            Copying::ALL.map(|scenario| (scenario, cluster::yielding(seed, scenario)))
         ),
         "repair" => repair(Repair::Limited),
         _ => repair(Repair::Chased),
     }
 }
 
-/// Gives the report in words. `add` gets its power losses, kills and acknowledged writes.
-fn run(name: &str, seed: u64, add: &dyn Fn((u32, u32, u64))) -> String {
-    let nodes = match name {
+/// Runs one seed of the workload `name`, and returns its report as text. Passes the seed's counts
+/// to `add_counts`, if the workload has any.
+fn run/*>run_seed*/(name: &str, seed: u64, add_counts: &dyn Fn(SeedCounts)) -> String {
+    let add = |power_losses, kills, acknowledged| {
+        add_counts(SeedCounts {
+            power_losses,
+            kills,
+            acknowledged,
+        });
+    };
+    let node_count = match name {
         "one" => 1,
         "five" => 5,
         _ => 3,
@@ -149,55 +172,52 @@ fn run(name: &str, seed: u64, add: &dyn Fn((u32, u32, u64))) -> String {
     match name {
         _ if MEASURED.contains(&name) => measure(name, seed),
         "log" | "moved" => {
-            let setting = log::Setting {
+            let options = log::Setting {
                 realigns: name == "moved",
                 ..log::Setting::default()
             };
-            let report = log::run(seed, &setting);
-            add((report.power_losses, report.kills, report.acknowledged));
+            let report = log::run(seed, &options);
+                        add(report.power_losses, report.kills, report.acknowledged);
             format!("{report:?}")
         }
         "compact" => {
             let report = compact::run(seed, &compact::Setting::default());
-            add((report.power_losses, report.kills, report.acknowledged));
+                        add(report.power_losses, report.kills, report.acknowledged);
             format!("{report:?}")
         }
         "unguarded" => {
             let report = cluster::unguarded(seed);
-            add((report.power_losses, report.kills, report.acknowledged));
+                        add(report.power_losses, report.kills, report.acknowledged);
             format!("{report:?}")
         }
         "mirror" => {
             let (report, mirrored) = cluster::mirrored(seed, cluster::Feeders::Careful);
-            add((report.power_losses, report.kills, report.acknowledged));
+                        add(report.power_losses, report.kills, report.acknowledged);
             format!("{report:?}, {mirrored:?}")
         }
         "switch" => {
             let report = cluster::switches(seed);
-            add((
-                report.harm.power_losses,
-                report.harm.kills,
-                report.acknowledged,
-            ));
+                        let faults = &report.harm;
+                        add(faults.power_losses, faults.kills, report.acknowledged);
             format!("{report:?}")
         }
         "degraded" => {
             let report = cluster::degraded(seed, corelog_fuzz::held_bytes);
-            add((0, 0, report.acknowledged as u64));
+                        add(0, 0, report.acknowledged as u64);
             format!("{report:?}")
         }
-        "absence" => format!("whole after {:?}", cluster::absence(seed)),
+        "absence" => format!("in sync after {:?}", cluster::absence(seed)),
         _ => {
-            let setting = match name {
+            let options = match name {
                 "written" => cluster::Setting::written(seed),
                 "rotten" => cluster::Setting::rotten(),
                 "members" => cluster::Setting::members(),
-                _ => cluster::Setting::of(nodes),
+                _ => cluster::Setting::of(node_count),
             };
-            let report = cluster::run(seed, &setting);
-            let harm = &report.harm;
+            let report = cluster::run(seed, &options);
+            let faults = &report.harm;
             let acknowledged = report.counts.acknowledged as u64;
-            add((harm.power_losses, harm.kills, acknowledged));
+                        add(faults.power_losses, faults.kills, acknowledged);
             format!("{report:?}")
         }
     }
@@ -213,7 +233,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let name = arguments.workload.as_str();
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let has_steps = |seed: &u64| {
         arguments
             .with
@@ -231,19 +251,19 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(2);
     }
-    let range = (arguments.first..)
+    let selected_seeds = (arguments.first..)
         .filter(has_steps)
         .take(arguments.seeds as usize);
     let totals = Mutex::new(Totals::new());
-    let add = |faults| {
+    let add = |counts| {
         if let Ok(mut totals) = totals.lock() {
-            totals.add(faults, arguments.seeds);
+            totals.add(counts, arguments.seeds);
         }
     };
-    let (reports, failures) = seeds(name, range, arguments.failures_max, |seed| {
+    let (reports, failures) = seeds(name, selected_seeds, arguments.failures_max, |seed| {
         run(name, seed, &add)
     });
-    if arguments.seeds <= 20 {
+    if arguments.seeds <= PRINTED_REPORTS_MAX {
         for (seed, report) in &reports {
             println!("seed {seed}: {report}");
         }
@@ -252,9 +272,9 @@ fn main() -> ExitCode {
         println!("seed {} FAILED: {}", failure.seed, failure.message);
     }
     let failed = failures.len();
-    let seconds = begin.elapsed().as_secs_f64();
-    let sound = reports.len();
-    let totals = totals.lock().map(|t| t.to_string()).unwrap_or_default();
-    println!("{name}: {sound} seeds sound, {failed} failed, {totals}, {seconds:.1} s");
+    let seconds = started_at.elapsed().as_secs_f64();
+    let passed = reports.len();
+    let totals = totals.lock().map(|totals| totals.to_string()).unwrap_or_default();
+    println!("{name}: {passed} seeds passed, {failed} failed, {totals}, {seconds:.1} s");
     ExitCode::from(u8::from(failed > 0))
 }

@@ -1,8 +1,9 @@
-//! One node's log through crashes, power losses and restarts with another number of cores.
+//! The workload `log`: one node's log goes through kills, power losses and restarts with a
+//! different number of cores.
 //!
-//! Property: after any of them, each group is what some moment of its past was, at or after the
-//! last that was acknowledged; byte for byte, without damage. Nothing that was cut off comes back, and
-//! nothing of a log in whose place another one began.
+//! Property: after each restart, every group is byte for byte in one of its earlier states, no
+//! older than the last acknowledged one. No truncated entry reappears, and neither does an entry of
+//! a log that a snapshot has replaced.
 
 pub(super) mod boot;
 pub(super) mod model;

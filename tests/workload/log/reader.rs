@@ -1,4 +1,4 @@
-//! Compares what a log reads with what it was told.
+//! Compares the reads of a log with the entries that were appended.
 
 use bytes::Bytes;
 use corelog_base::{Entry, EntryKind, GroupId, LogIndex, Offset, Random, TimestampMs};
@@ -9,57 +9,64 @@ use corelog_sim::Simulated;
 
 use super::model::Model;
 
-/// Whether reads may fail by the disk's fault.
+/// The limit on the decompressed records of one batch.
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
+
+/// The state of the simulated disk, which decides which read errors are acceptable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Disk {
-    Sound,
+pub(super) enum Disk/*>DiskCondition*/ {
+    Sound/*>Healthy*/,
+    /// Reads may fail with I/O errors.
     Faulty,
     /// Bits of segments have flipped.
-    Rotten,
+    Rotten/*>Corrupt*/,
 }
 
-pub(super) fn settings(rt: &Runtime) -> Disk {
-    let faulty = rt
+/// Returns whether the disk of this runtime's host is healthy, or is set up to fail reads.
+pub(super) fn settings/*>disk_condition*/(rt: &Runtime) -> Disk {
+    let is_faulty = rt
         .host()
         .disk(|disk| disk.faults.read_errors_ppm > 0 || disk.faults.breaks.is_some());
-    if faulty { Disk::Faulty } else { Disk::Sound }
+    if is_faulty { Disk::Faulty } else { Disk::Sound }
 }
 
-/// The first record of a batch at or after an offset and a time.
-fn first_left(entry: &Entry, start: Offset, time: TimestampMs) -> Option<(Offset, TimestampMs)> {
-    let records = records(&entry.data, 1 << 20).expect("a sound batch");
-    let records = records.iter().map(|record| record.expect("a sound record"));
+/// Returns the offset and the timestamp of the batch's first record that is at or after both
+/// `start` and `time`.
+fn first_left/*>first_record_from*/(entry: &Entry, start: Offset, time: TimestampMs) -> Option<(Offset, TimestampMs)> {
+    let records = records(&entry.data, DECOMPRESSED_BYTES_MAX).expect("a valid batch");
+    let records = records.iter().map(|record| record.expect("a valid record"));
     let mut times = records.map(|record| (record.offset, record.timestamp));
-    times.find(|(offset, at)| *offset >= start && *at >= time)
+    times.find(|(offset, timestamp)| *offset >= start && *timestamp >= time)
 }
 
-/// What a read may give.
+/// The size limit of one read.
 #[derive(Clone, Copy)]
-struct Limit {
+struct Limit/*>ReadLimit*/ {
     bytes_max: u32,
-    /// The first batch comes even if it is larger.
-    first_whole: bool,
+    /// Whether the first batch is returned even if it exceeds `bytes_max`.
+    first_whole/*>min_one_batch*/: bool,
 }
 
 impl Limit {
-    /// As much as is allowed, and nothing only if the next batch is too large.
-    fn check(self, entries: &[Entry], from: Offset, found: &[Bytes]) {
-        let mut batches = entries.iter().filter(|e| e.kind == EntryKind::Batch);
-        let first = batches.find(|e| e.next_offset > from);
-        let first = first.map_or(0, |entry| entry.data.len());
-        let bytes = found.concat().len();
+    /// Asserts that a read respects the limit, and is empty only if its first batch is too large.
+    fn check(self, entries: &[Entry], from: Offset, parts: &[Bytes]) {
+        let mut batches = entries.iter().filter(|entry| entry.kind == EntryKind::Batch);
+        let first = batches.find(|entry| entry.next_offset > from);
+        let first_bytes = first.map_or(0, |entry| entry.data.len());
+        let bytes = parts.concat().len();
         let bytes_max = self.bytes_max as usize;
-        let least = if self.first_whole { first } else { 0 };
+        let bytes_min = if self.first_whole { first_bytes } else { 0 };
         assert!(
-            bytes <= bytes_max.max(least),
-            "{bytes} of {bytes_max} at {from}"
+            bytes <= bytes_max.max(bytes_min),
+            "{bytes} bytes exceed the limit of {bytes_max} at offset {from}"
         );
-        let may_be_none = !self.first_whole && first > bytes_max;
-        assert!(bytes > 0 || may_be_none, "nothing of {bytes_max} at {from}");
+        let may_be_empty = !self.first_whole && first_bytes > bytes_max;
+        assert!(bytes > 0 || may_be_empty, "no batch within {bytes_max} bytes at offset {from}");
     }
 }
 
-pub(super) struct Reader {
+/// Reads one group of a log, and compares the results with the model.
+pub(super) struct Reader/*>ReadChecker*/ {
     log: Log,
     id: GroupId,
     model: Shared<Model>,
@@ -70,8 +77,8 @@ impl Reader {
         Self { log, id, model }
     }
 
-    /// The committed entries of the model from the start on, and the first offset.
-    fn expected(&self) -> Option<(Vec<Entry>, Offset)> {
+    /// Returns the model's committed entries from the log start on, and the log start offset.
+    fn expected/*>expected_entries*/(&self) -> Option<(Vec<Entry>, Offset)> {
         self.model.with(|model| {
             let group = model.groups.get(&self.id)?;
             let start = group.start();
@@ -82,23 +89,26 @@ impl Reader {
         })
     }
 
-    fn turn(&self) -> Option<u32> {
+    /// Returns how often a snapshot has replaced the group's log. Returns `None` during an install,
+    /// or if the group was removed.
+    fn turn/*>generation*/(&self) -> Option<u32> {
         self.model
             .with(|model| model.groups.get(&self.id).and_then(|group| group.turn()))
     }
 
-    /// Removed or trimmed while the read was underway.
-    fn excuse(&self, error: &Error, from: Offset, disk: Disk) {
-        let gone = self.model.with(|model| {
+    /// Asserts that a read has failed for a valid reason: the group was removed or trimmed
+    /// meanwhile, or the disk is faulty.
+    fn excuse/*>assert_error_is_allowed*/(&self, error: &Error, from: Offset, disk: Disk) {
+        let is_deleted = self.model.with(|model| {
             let group = model.groups.get(&self.id);
             group.is_none_or(|group| group.start().offset > from)
         });
-        let fault = disk == Disk::Faulty && error.kind == Kind::Io;
-        assert!(gone || fault, "{:?}: read at {from}: {error}", self.id);
+        let is_disk_fault = disk == Disk::Faulty && error.kind == Kind::Io;
+        assert!(is_deleted || is_disk_fault, "{:?}: read at {from}: {error}", self.id);
     }
 
-    /// A read from anywhere, and some that go on behind it.
-    pub(super) async fn look(&self, random: &mut Random, disk: Disk) {
+    /// Checks a few consecutive reads from a random offset, or sometimes a lookup by timestamp.
+    pub(super) async fn look/*>check_random_reads*/(&self, random: &mut Random, disk: Disk) {
         let Some((entries, start)) = self.expected() else {
             return;
         };
@@ -112,21 +122,22 @@ impl Reader {
             self.look_by_time(&entries, start, random, disk).await;
             return;
         }
-        let turn = self.turn();
+        let generation = self.turn();
         for _ in 0..=random.below(6) {
-            let most = [100, 5_000, 100_000][random.below(3) as usize];
+            let upper_bound = [100, 5_000, 100_000][random.below(3) as usize];
             let limit = Limit {
-                bytes_max: 1 + random.below(most) as u32,
+                bytes_max: 1 + random.below(upper_bound) as u32,
                 first_whole: random.chance(500),
             };
-            let found = self.read(from, end, limit).await;
-            if turn.is_none() || self.turn() != turn {
+            let result = self.read(from, end, limit).await;
+            // If a snapshot has interfered, the result may come from another log.
+            if generation.is_none() || self.turn() != generation {
                 return;
             }
-            match found {
-                Ok(found) => {
-                    let next = self.compare(&entries, from, &found);
-                    limit.check(&entries, from, &found);
+            match result {
+                Ok(parts) => {
+                    let next = self.compare(&entries, from, &parts);
+                    limit.check(&entries, from, &parts);
                     if next == from {
                         return;
                     }
@@ -140,42 +151,45 @@ impl Reader {
         }
     }
 
-    async fn read(&self, from: Offset, upto: Offset, limit: Limit) -> Result<Vec<Bytes>, Error> {
+    /// Reads batches in `from..end` from memory or disk.
+    async fn read(&self, from: Offset, end: Offset, limit: Limit) -> Result<Vec<Bytes>, Error> {
         let Limit {
             bytes_max,
-            first_whole,
+            first_whole: min_one_batch,
         } = limit;
-        let read = self.log.read(self.id, from, upto, bytes_max, first_whole);
+        let read = self.log.read(self.id, from, end, bytes_max, min_one_batch);
         match read? {
             Read::Ready(parts) => Ok(parts),
             Read::Disk(plan) => plan.run(&self.log).await,
         }
     }
 
-    /// What was read is what was written, from the batch that contains `from` on. Where it ends.
-    fn compare(&self, entries: &[Entry], from: Offset, found: &[Bytes]) -> Offset {
+    /// Asserts that `parts` equal the written batches, starting with the one that contains `from`.
+    /// Returns the offset after the last batch.
+    fn compare/*>check_batches*/(&self, entries: &[Entry], from: Offset, parts: &[Bytes]) -> Offset {
         let id = self.id;
-        let bytes = found.concat();
-        let is_wanted = |e: &&Entry| e.kind == EntryKind::Batch && e.next_offset > from;
-        let mut wanted = entries.iter().filter(is_wanted);
-        let mut count = 0;
+        let bytes = parts.concat();
+        let is_expected = |entry: &&Entry| entry.kind == EntryKind::Batch && entry.next_offset > from;
+        let mut expected = entries.iter().filter(is_expected);
+        let mut checked_bytes = 0;
         let mut end = from;
         for batch in batches(&bytes) {
-            let (header, batch) = batch.expect("whole batches");
-            let entry = wanted.next().expect("no more than was written");
+            let (header, batch) = batch.expect("complete batches");
+            let entry = expected.next().expect("each returned batch was written");
             assert_eq!(
                 header.base_offset, entry.base_offset,
                 "{id:?} read at {from}"
             );
             assert!(batch == &entry.data[..], "{id:?}: other bytes at {from}");
-            count += batch.len();
+            checked_bytes += batch.len();
             end = entry.next_offset;
         }
-        assert_eq!(count, bytes.len(), "{id:?}: half a batch at {from}");
+        assert_eq!(checked_bytes, bytes.len(), "{id:?}: a partial batch at {from}");
         end
     }
 
-    async fn look_by_time(
+    /// Looks up the timestamp of a random batch, and compares the result with the model.
+    async fn look_by_time/*>check_timestamp_lookup*/(
         &self,
         entries: &[Entry],
         start: Offset,
@@ -183,28 +197,28 @@ impl Reader {
         disk: Disk,
     ) {
         let Some(last) = entries.last() else { return };
-        let pick = &entries[random.below(entries.len() as u64) as usize];
-        let some = batches(&pick.data).flatten().next();
-        let time = some.map_or(TimestampMs(0), |(h, _)| h.max_timestamp);
+        let random_entry = &entries[random.below(entries.len() as u64) as usize];
+        let batch = batches(&random_entry.data).flatten().next();
+        let time = batch.map_or(TimestampMs(0), |(header, _)| header.max_timestamp);
         let expected = entries
             .iter()
-            .filter(|e| e.kind == EntryKind::Batch && e.next_offset > start)
-            .find_map(|e| first_left(e, start, time));
-        let turn = self.turn();
-        let found = self.log.offset_at_time(self.id, time, last.next_offset);
-        let found = found.await;
-        if turn.is_none() || self.turn() != turn {
+            .filter(|entry| entry.kind == EntryKind::Batch && entry.next_offset > start)
+            .find_map(|entry| first_left(entry, start, time));
+        let generation = self.turn();
+        let result = self.log.offset_at_time(self.id, time, last.next_offset);
+        let result = result.await;
+        if generation.is_none() || self.turn() != generation {
             return;
         }
-        match found {
-            Ok(found) => {
-                let moved = self.model.with(|model| {
+        match result {
+            Ok(actual) => {
+                let start_has_moved = self.model.with(|model| {
                     let group = model.groups.get(&self.id);
                     group.is_none_or(|group| group.start().offset != start)
                 });
                 assert!(
-                    found == expected || moved,
-                    "{:?}: {found:?} at {time:?}, expected {expected:?}",
+                    actual == expected || start_has_moved,
+                    "{:?}: {actual:?} at {time:?}, expected {expected:?}",
                     self.id
                 );
             }
@@ -212,32 +226,34 @@ impl Reader {
         }
     }
 
-    /// Bytes that are not what was written are named, never given.
-    fn note_damage(&self, error: &Error, disk: Disk) -> Offset {
+    /// Asserts that `error` reports injected corruption, and counts it. Returns the offset after
+    /// the corrupt range.
+    fn note_damage/*>record_corruption*/(&self, error: &Error, disk: Disk) -> Offset {
         let id = self.id;
-        let named = disk == Disk::Rotten && error.kind == Kind::Corrupt;
-        assert!(named, "{id:?} is read at rest: {error}");
+        let is_expected = disk == Disk::Rotten && error.kind == Kind::Corrupt;
+        assert!(is_expected, "{id:?} is read at rest: {error}");
         self.model.with(|model| model.damaged += 1);
-        let range = error.range.as_ref().expect("damage has a range");
+        let range = error.range.as_ref().expect("a corruption error has a range");
         range.end
     }
 
-    /// Everything, in both ways; at rest.
+    /// Compares the entire group with the model, both by index and by offset. Nothing may write
+    /// meanwhile.
     pub(super) async fn check_all(&self, disk: Disk) {
         let id = self.id;
         let model = self.model.with(|model| {
             let group = model.groups.get(&id)?;
             Some((group.now.clone(), group.start(), group.end()))
         });
-        let Some((now, start, end)) = model else {
+        let Some((expected_entries, start, end)) = model else {
             return;
         };
         let mut next = start.index;
-        let last = LogIndex(now.len() as u64);
-        assert_eq!(self.log.last(id).map(|p| p.index), Some(last), "{id:?}");
+        let last = LogIndex(expected_entries.len() as u64);
+        assert_eq!(self.log.last(id).map(|position| position.index), Some(last), "{id:?}");
         while next <= last {
-            let found = self.log.entries(id, next, last.next(), 20_000);
-            let found = match found.expect("entries are there") {
+            let read = self.log.entries(id, next, last.next(), 20_000);
+            let read = match read.expect("the log has the model's entries") {
                 Entries::Ready(entries) => entries,
                 Entries::Disk(plan) => match plan.run(&self.log).await {
                     Ok(entries) => entries,
@@ -247,47 +263,49 @@ impl Reader {
                     }
                 },
             };
-            assert!(!found.is_empty(), "{id:?}: nothing at {next:?}");
-            for entry in found {
-                let expected = &now[next.0 as usize - 1];
+            assert!(!read.is_empty(), "{id:?}: no entry at {next:?}");
+            for entry in read {
+                let expected = &expected_entries[next.0 as usize - 1];
                 assert!(entry == *expected, "{id:?}: {entry:?} is not {expected:?}");
                 assert_eq!(self.log.term_at(id, next), Some(entry.term), "{id:?}");
                 next = next.next();
             }
         }
-        let before = LogIndex(start.index.0 - 1);
-        if last >= before {
+        let index_before_start = LogIndex(start.index.0 - 1);
+        if last >= index_before_start {
             assert_eq!(
-                self.log.term_at(id, before),
+                self.log.term_at(id, index_before_start),
                 Some(start.term_before),
                 "{id:?}"
             );
         }
-        self.check_records(&now, start.offset, end, disk).await;
+        self.check_records(&expected_entries, start.offset, end, disk).await;
     }
 
-    async fn check_records(&self, now: &[Entry], start: Offset, end: Offset, disk: Disk) {
+    /// Reads the offsets `start..end`, and compares the batches with `entries`. Skips the ranges
+    /// that are reported as corrupt.
+    async fn check_records(&self, entries: &[Entry], start: Offset, end: Offset, disk: Disk) {
         let mut from = start;
         while from < end {
             let limit = Limit {
                 bytes_max: 50_000,
                 first_whole: true,
             };
-            let found = match self.read(from, end, limit).await {
-                Ok(found) => found,
+            let parts = match self.read(from, end, limit).await {
+                Ok(parts) => parts,
                 Err(error) => {
-                    let sound = self.note_damage(&error, disk);
-                    from = sound.max(from.plus(1));
+                    let corrupt_end = self.note_damage(&error, disk);
+                    from = corrupt_end.max(from.plus(1));
                     continue;
                 }
             };
-            self.compare(now, from, &found);
-            let bytes = found.concat();
+            self.compare(entries, from, &parts);
+            let bytes = parts.concat();
             let last = batches(&bytes)
                 .flatten()
                 .last()
-                .map(|(h, _)| h.next_offset());
-            from = last.expect("there was one");
+                .map(|(header, _)| header.next_offset());
+            from = last.expect("a read returns at least one batch");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The lives of one node, and the last look at its disk.
+//! One run of the workload `log`: starts and ends a node several times, and finally checks its
+//! entire log.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,61 +17,69 @@ use super::writer::{Writer, config};
 use crate::BulkCounts;
 use crate::placement::{owner, small_options};
 
-/// What a seed did.
+/// The statistics of one seed of the workload `log`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Report {
+pub struct Report/*>LogReport*/ {
+    /// A hash of the run's events. Two runs of one seed have the same hash.
     pub trace_hash: u64,
+    /// How often the log reported entries as persisted.
     pub acknowledged: u64,
     pub kills: u32,
     pub power_losses: u32,
-    pub closes: u32,
-    /// Logs that stopped because of a disk's error.
+    pub closes/*>clean_closes*/: u32,
+    /// How often a log was fenced after a disk error.
     pub fenced: u64,
-    /// Reads that named damage.
-    pub damaged: u64,
+    /// The number of reads that reported corruption.
+    pub damaged/*>corrupt_reads*/: u64,
     pub bulk: BulkCounts,
-    /// The operation of the setting failed.
-    pub has_broken: bool,
+    /// Whether the run reached the disk operation that its options make fail.
+    pub has_broken/*>has_injected_failure*/: bool,
 }
 
-/// How a run differs from the usual.
+/// The additional disk faults of a run of the workload `log`.
 #[derive(Clone, Default)]
-pub struct Setting {
-    /// A disk that forgets flushes: power loss takes what was acknowledged. To be caught.
+pub struct Setting/*>LogRunOptions*/ {
+    /// Whether the disk ignores flushes, so that a power loss destroys acknowledged entries. The
+    /// checker must catch this.
     pub forgets_flushes: bool,
-    /// Bits of segments flip before the last look: each read is right, or names the damage.
-    pub rots: bool,
-    /// The disk asks for another alignment at each start.
-    pub realigns: bool,
-    /// An operation that fails once, at its n-th time.
-    pub breaks: Option<(Site, u64)>,
+    /// Whether bits of segments flip before the final check. Each read must then be correct, or
+    /// report the corruption.
+    pub rots/*>has_bit_rot*/: bool,
+    /// Whether the disk's I/O alignment is drawn again at each start.
+    pub realigns/*>changes_alignment*/: bool,
+    /// A call site whose disk operation fails once, and the number of the call that fails.
+    pub breaks/*>failing_operation*/: Option<(Site, u64)>,
 }
 
-/// A start that nobody disturbs takes no longer, in simulated time.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+/// The time limit of an uninterrupted start, in simulated time.
+const READY_WITHIN/*>READY_TIMEOUT*/: Duration = Duration::from_secs(60);
 
-/// So does what is written, once nobody writes more.
-const PERSISTED_WITHIN: Duration = Duration::from_secs(10);
+/// The time within which all entries must be persisted after the writers have stopped.
+const PERSISTED_WITHIN/*>PERSIST_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// How often a seed asks the disk for what, and where in the code. None of it fails.
-pub fn sites(seed: u64) -> BTreeMap<Site, u64> {
-    // The run is the one in which something fails, up to there: not every look is taken in it.
+/// The simulated time after which a check or a close counts as hanging.
+const HANG_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Runs one seed without a failing call site, and returns how often each call site used the disk.
+pub fn sites/*>disk_call_sites*/(seed: u64) -> BTreeMap<Site, u64> {
+    // A run with a failing call site skips some checks. Name a site that doesn't exist, so that
+    // this run takes the same steps up to the failure.
     let nowhere = Site {
         operation: "",
         file: "",
         line: 0,
     };
-    let setting = Setting {
+    let run_options = Setting {
         breaks: Some((nowhere, 0)),
         ..Setting::default()
     };
-    run_on(seed, &setting).1
+    run_on(seed, &run_options).1
 }
 
-/// Each start may have other ones, as an administrator may give it.
-fn options(random: &mut Random) -> Options {
+/// Draws small log options for one start, as if an operator had changed them.
+fn options/*>random_log_options*/(random: &mut Random) -> Options {
     let small = small_options();
-    let mut pick = |of: &[u64]| of[random.below(of.len() as u64) as usize];
+    let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
     Options {
         journal: JournalOptions {
             file_bytes: pick(&[1 << 20, 1 << 20, 2 << 20]),
@@ -89,7 +98,8 @@ fn options(random: &mut Random) -> Options {
     }
 }
 
-fn kit(random: &mut Random) -> Kit {
+/// Draws the configuration for one start.
+fn kit/*>random_boot_config*/(random: &mut Random) -> Kit {
     Kit {
         options: options(random),
         config: config(),
@@ -97,29 +107,30 @@ fn kit(random: &mut Random) -> Kit {
     }
 }
 
-/// Runs one seed.
+/// Runs one seed of the workload `log`.
 ///
 /// # Panics
-/// If the property does not hold.
-pub fn run(seed: u64, setting: &Setting) -> Report {
-    run_on(seed, setting).0
+/// If the log differs from the model.
+pub fn run(seed: u64, run_options: &Setting) -> Report {
+    run_on(seed, run_options).0
 }
 
-fn run_on(seed: u64, setting: &Setting) -> (Report, BTreeMap<Site, u64>) {
+/// Runs one seed. Returns its report, and how often each call site used the disk.
+fn run_on/*>run_with_call_sites*/(seed: u64, run_options: &Setting) -> (Report, BTreeMap<Site, u64>) {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let driver = sim.add_host();
     let host = sim.add_host();
     host.disk(|disk| {
-        disk.faults.forgets_flushes = setting.forgets_flushes;
-        disk.faults.breaks = setting.breaks;
+        disk.faults.forgets_flushes = run_options.forgets_flushes;
+        disk.faults.breaks = run_options.breaks;
     });
     let random = sim.fork_random();
     let node = Node {
         driver: driver.runtime(CoreId(0)),
         host: host.clone(),
         model: Shared::new(Model::default()),
-        rots: setting.rots,
-        realigns: setting.realigns,
+        rots: run_options.rots,
+        realigns: run_options.realigns,
         report: Report::default(),
         random,
     };
@@ -131,26 +142,32 @@ fn run_on(seed: u64, setting: &Setting) -> (Report, BTreeMap<Site, u64>) {
     (report, sites)
 }
 
-struct Node {
+/// One run of the workload: the host of the logs, and the model that outlasts its crashes.
+struct Node/*>LogRun*/ {
+    /// The runtime that controls the run, on a host that never crashes.
     driver: Runtime,
+    /// The host of the logs under test.
     host: Host,
     model: Shared<Model>,
-    rots: bool,
-    realigns: bool,
+    /// Whether bits of segments flip before the final check.
+    rots/*>has_bit_rot*/: bool,
+    /// Whether the disk's I/O alignment is drawn again at each start.
+    realigns/*>changes_alignment*/: bool,
     report: Report,
     random: Random,
 }
 
 impl Node {
-    async fn live(mut self) -> Report {
+    /// Runs several rounds under faults. Then starts the node once more, and checks all groups.
+    async fn live/*>run*/(mut self) -> Report {
         let rounds = 3 + self.random.below(5);
-        let mut cores = 1;
+        let mut core_count = 1;
         for _ in 0..rounds {
             if self.random.chance(300) {
-                cores = 1 + self.random.below(3) as u16;
+                core_count = 1 + self.random.below(3) as u16;
             }
             self.set_faults();
-            self.round(cores).await;
+            self.round(core_count).await;
         }
         self.host.disk(|disk| {
             disk.faults.slowness = 1;
@@ -159,7 +176,7 @@ impl Node {
         });
         self.clear_faults();
         let logs = self
-            .start(cores, None)
+            .start(core_count, None)
             .await
             .expect("the last start is not disturbed");
         let disk = if self.rots { self.rot() } else { Disk::Sound };
@@ -170,28 +187,30 @@ impl Node {
         self.report
     }
 
-    /// Some lives have a slow disk, some one that fails, some one that is nearly full.
-    fn set_faults(&mut self) {
+    /// Draws the disk's faults for one round. The disk is sometimes slow, and sometimes fails
+    /// reads, writes or flushes.
+    fn set_faults/*>draw_disk_faults*/(&mut self) {
         let random = &mut self.random;
         let slowness = if random.chance(100) {
             1 + random.below(50) as u32
         } else {
             1
         };
-        let failing = random.chance(100);
-        let ppm = [100, 1000, 20_000][random.below(3) as usize];
-        let which = random.below(3);
+        let has_errors = random.chance(100);
+        let errors_ppm = [100, 1000, 20_000][random.below(3) as usize];
+        let operation = random.below(3);
         self.host.disk(|disk| {
             disk.faults.slowness = slowness;
-            if failing {
-                disk.faults.read_errors_ppm = if which == 0 { ppm } else { 0 };
-                disk.faults.write_errors_ppm = if which == 1 { ppm } else { 0 };
-                disk.faults.flush_errors_ppm = if which == 2 { ppm } else { 0 };
+            if has_errors {
+                disk.faults.read_errors_ppm = if operation == 0 { errors_ppm } else { 0 };
+                disk.faults.write_errors_ppm = if operation == 1 { errors_ppm } else { 0 };
+                disk.faults.flush_errors_ppm = if operation == 2 { errors_ppm } else { 0 };
             }
         });
     }
 
-    fn clear_faults(&mut self) {
+    /// Turns the disk's random I/O errors off.
+    fn clear_faults/*>clear_io_errors*/(&mut self) {
         self.host.disk(|disk| {
             disk.faults.read_errors_ppm = 0;
             disk.faults.write_errors_ppm = 0;
@@ -199,31 +218,32 @@ impl Node {
         });
     }
 
-    /// One life of the node: it starts, works, and ends in one of several ways.
-    async fn round(&mut self, cores: u16) {
-        let cut_short = self.random.chance(250).then(|| {
-            let us = self.random.below(30_000);
-            Duration::from_micros(us)
+    /// Starts the node, lets it work, and ends it by a clean close, a kill or a power loss.
+    /// Sometimes the crash comes during the start.
+    async fn round/*>run_round*/(&mut self, core_count: u16) {
+        let interrupt_after = self.random.chance(250).then(|| {
+            let delay_us = self.random.below(30_000);
+            Duration::from_micros(delay_us)
         });
-        let logs = self.start(cores, cut_short).await;
+        let logs = self.start(core_count, interrupt_after).await;
         if let Some(logs) = &logs {
             if self.random.chance(300) && !self.is_faulty() {
                 self.check_all(logs, Disk::Sound).await;
             }
             self.work(logs);
-            let ms = 1 + self.random.below(400);
-            self.driver.sleep(Duration::from_millis(ms)).await;
+            let work_ms = 1 + self.random.below(400);
+            self.driver.sleep(Duration::from_millis(work_ms)).await;
             let bulk = logs.iter().map(|log| BulkCounts::of(&log.core_stats()));
             self.report.bulk = bulk.chain([self.report.bulk]).sum();
             let is_fenced = logs.iter().any(|log| log.core_stats().fenced);
             assert!(
                 !is_fenced || self.is_faulty(),
-                "a sound disk fences nothing"
+                "a log is fenced on a healthy disk"
             );
-            let unreadable = self.model.with(|m| std::mem::take(&mut m.unreadable));
+            let unreadable = self.model.with(|model| std::mem::take(&mut model.unreadable));
             assert!(
                 unreadable == 0 || self.is_faulty(),
-                "a sound disk gives all"
+                "data is unreadable on a healthy disk"
             );
         }
         if logs.is_some() && !self.is_faulty() && self.random.chance(300) {
@@ -239,8 +259,9 @@ impl Node {
         }
     }
 
-    /// Nobody needs others to go on writing to hear that something is persisted.
-    async fn rest(&self) {
+    /// Stops the writers, and asserts that all entries are reported as persisted without further
+    /// writes.
+    async fn rest/*>wait_until_persisted*/(&self) {
         self.model.with(|model| model.rests = true);
         let deadline = self.driver.now() + PERSISTED_WITHIN;
         loop {
@@ -249,13 +270,14 @@ impl Node {
                 break;
             }
             let is_late = self.driver.now() >= deadline;
-            assert!(!is_late, "nobody says that {waiting:?} are persisted");
+            assert!(!is_late, "the log never reports that {waiting:?} are persisted");
             self.driver.sleep(Duration::from_millis(10)).await;
         }
         self.model.with(|model| model.rests = false);
     }
 
-    fn is_faulty(&self) -> bool {
+    /// Returns whether the disk is set up to fail any operation.
+    fn is_faulty/*>is_disk_faulty*/(&self) -> bool {
         self.host.disk(|disk| {
             let faults = &disk.faults;
             let ppm = faults.read_errors_ppm + faults.write_errors_ppm + faults.flush_errors_ppm;
@@ -263,11 +285,11 @@ impl Node {
         })
     }
 
-    /// Flips one bit in about half of the segments.
-    fn rot(&mut self) -> Disk {
+    /// Flips one bit in about half of the segments, and returns the disk's new condition.
+    fn rot/*>corrupt_segments*/(&mut self) -> Disk {
         let random = &mut self.random;
         self.host.disk(|disk| {
-            let is_segment = |path: &Path| path.extension().is_some_and(|e| e == "log");
+            let is_segment = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
             for (path, bytes) in disk.files() {
                 if is_segment(&path) && bytes > 0 && random.chance(500) {
                     let position = random.below(bytes);
@@ -290,22 +312,24 @@ impl Node {
         self.model.with(Model::lost_power);
     }
 
-    /// None if the node was cut short, or could not start for the disk's faults.
-    async fn start(&mut self, cores: u16, cut_short: Option<Duration>) -> Option<Vec<Log>> {
+    /// Recovers and opens one log per core. Returns `None` if `interrupt_after` passes first, or a
+    /// disk fault makes the start fail.
+    async fn start(&mut self, core_count: u16, interrupt_after: Option<Duration>) -> Option<Vec<Log>> {
         if self.realigns {
+            // 4, 16 or 64 KiB.
             let alignment = 4096 << (2 * self.random.below(3));
             self.host.disk(|disk| disk.alignment = alignment);
         }
         let rt = self.host.runtime(CoreId(0));
         let (tx, rx) = oneshot();
-        let kit = kit(&mut self.random);
-        let booting = boot(rt.clone(), cores, kit, self.model.clone());
+        let boot_config = kit(&mut self.random);
+        let booting = boot(rt.clone(), core_count, boot_config, self.model.clone());
         rt.spawn(async move {
-            // The driver may have given up.
+            // The driver drops the receiver after its timeout.
             let _ = tx.send(booting.await);
         });
-        let limit = cut_short.unwrap_or(READY_WITHIN);
-        match timeout(&self.driver, limit, rx).await {
+        let time_limit = interrupt_after.unwrap_or(READY_WITHIN);
+        match timeout(&self.driver, time_limit, rx).await {
             Ok(Some(Ok(logs))) => Some(logs),
             Ok(Some(Err(error))) => {
                 assert!(self.is_faulty(), "start: {error}");
@@ -313,36 +337,38 @@ impl Node {
             }
             Ok(None) => panic!("the boot was dropped"),
             Err(_) => {
-                assert!(cut_short.is_some(), "the start hangs");
+                assert!(interrupt_after.is_some(), "the start hangs");
                 None
             }
         }
     }
 
-    /// One for each core.
+    /// Returns one writer per core.
     fn writers(&self, logs: &[Log]) -> Vec<Writer> {
-        let cores = logs.len() as u16;
+        let core_count = logs.len() as u16;
         let logs = (0..).map(CoreId).zip(logs);
         let writer = |(core, log): (CoreId, &Log)| Writer {
             rt: self.host.runtime(core),
             log: log.clone(),
-            cores,
+            cores: core_count,
             model: self.model.clone(),
         };
         logs.map(writer).collect()
     }
 
-    fn work(&mut self, logs: &[Log]) {
+    /// Spawns two tasks per core: one handles the log's events, and the other runs random
+    /// operations.
+    fn work/*>spawn_writers*/(&mut self, logs: &[Log]) {
         for writer in self.writers(logs) {
-            let one = self.random.next_u64();
-            let two = self.random.next_u64();
+            let commit_seed = self.random.next_u64();
+            let writer_seed = self.random.next_u64();
             let rt = writer.rt.clone();
-            rt.spawn(writer.clone().pump(Random::new(one)));
-            rt.spawn(writer.work(Random::new(two)));
+            rt.spawn(writer.clone().pump(Random::new(commit_seed)));
+            rt.spawn(writer.work(Random::new(writer_seed)));
         }
     }
 
-    /// On each group's own core.
+    /// Compares every group with the model, each on the core that owns it.
     async fn check_all(&self, logs: &[Log], disk: Disk) {
         let groups: Vec<_> = self
             .model
@@ -354,32 +380,33 @@ impl Node {
             let (tx, rx) = oneshot();
             self.host.runtime(core).spawn(async move {
                 reader.check_all(disk).await;
-                // The driver waits for it.
+                // The driver drops the receiver after its timeout.
                 let _ = tx.send(());
             });
-            let checked = timeout(&self.driver, Duration::from_secs(600), rx).await;
+            let checked = timeout(&self.driver, HANG_TIMEOUT, rx).await;
             assert_eq!(checked, Ok(Some(())), "reading {id:?} hangs");
         }
     }
 
-    /// In order; then the process ends, and sometimes the power.
-    async fn close(&mut self, logs: &[Log]) {
+    /// Closes the logs cleanly, sometimes right after a flood of writes. Then kills the process or
+    /// cuts the power.
+    async fn close/*>close_logs*/(&mut self, logs: &[Log]) {
         if self.random.chance(500) {
             let writers = self.writers(logs);
-            writers.iter().for_each(|w| w.flood(&mut self.random));
+            writers.iter().for_each(|writer| writer.flood(&mut self.random));
         }
         for (core, log) in (0..).map(CoreId).zip(logs) {
             let (tx, rx) = oneshot();
             let closing = log.clone();
             self.host.runtime(core).spawn(async move {
-                // The driver waits for it.
+                // The driver drops the receiver after its timeout.
                 let _ = tx.send(closing.close().await);
             });
-            let closed = timeout(&self.driver, Duration::from_secs(600), rx).await;
+            let closed = timeout(&self.driver, HANG_TIMEOUT, rx).await;
             match closed {
                 Ok(Some(Ok(()))) => {
-                    let cores = logs.len() as u16;
-                    self.model.with(|model| model.closed(core, cores));
+                    let core_count = logs.len() as u16;
+                    self.model.with(|model| model.closed(core, core_count));
                 }
                 Ok(Some(Err(error))) => assert!(log.core_stats().fenced, "close: {error}"),
                 _ => panic!("closing hangs"),

@@ -1,4 +1,5 @@
-//! What a core's log is put through while it lives.
+//! The operations of the workload `log`: appends, truncations, votes, trims, snapshots, and the
+//! creation and removal of groups.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use super::reader::{Reader, settings};
 use crate::batch::{Size, random_batch};
 use crate::placement::{owner, random_durability};
 
-/// Segments are small, so that they roll.
-pub(super) fn config() -> GroupConfig {
+/// Returns the configuration of all groups. Their segments are small, so that they roll often.
+pub(super) fn config/*>group_config*/() -> GroupConfig {
     GroupConfig {
         segment_bytes_max: 96 << 10,
         retention_age: None,
@@ -23,29 +24,38 @@ pub(super) fn config() -> GroupConfig {
     }
 }
 
-/// One core at work.
+/// The index and the base offset of an entry to append.
+#[derive(Clone, Copy)]
+struct AppendPosition {
+    index: LogIndex,
+    offset: Offset,
+}
+
+/// Applies random operations to one core's log and to the model.
 #[derive(Clone)]
-pub(super) struct Writer {
+pub(super) struct Writer/*>CoreWriter*/ {
     pub rt: Runtime,
     pub log: Log,
-    pub cores: u16,
+    pub cores/*>core_count*/: u16,
     pub model: Shared<Model>,
 }
 
 impl Writer {
-    fn my_groups(&self) -> Vec<GroupId> {
-        let mine = |id: &GroupId| owner(*id, self.cores) == self.rt.core();
+    /// Returns the groups that this core owns.
+    fn my_groups/*>local_groups*/(&self) -> Vec<GroupId> {
+        let is_local = |id: &GroupId| owner(*id, self.cores) == self.rt.core();
         self.model
-            .with(|model| model.groups.keys().copied().filter(mine).collect())
+            .with(|model| model.groups.keys().copied().filter(is_local).collect())
     }
 
-    fn with<O>(&self, id: GroupId, visit: impl FnOnce(&mut GroupModel) -> O) -> Option<O> {
+    /// Calls `visit` on a group's model. Returns `None` if the group doesn't exist.
+    fn with/*>with_group*/<O>(&self, id: GroupId, visit: impl FnOnce(&mut GroupModel) -> O) -> Option<O> {
         self.model
             .with(|model| model.groups.get_mut(&id).map(visit))
     }
 
-    /// Hears what became durable, and commits some of it.
-    pub(super) async fn pump(self, mut random: Random) {
+    /// Applies the log's events to the model forever, and commits some of the persisted entries.
+    pub(super) async fn pump/*>handle_events*/(self, mut random: Random) {
         loop {
             let events = self.log.events().await;
             for event in &events {
@@ -59,13 +69,14 @@ impl Writer {
         }
     }
 
+    /// Advances a group's commit index to its last persisted entry, or to one of the two before it.
     fn commit(&self, id: GroupId, random: &mut Random) {
         let index = self.with(id, |group| {
             let persisted = group.committable();
-            let back = random
+            let lag = random
                 .below(3)
                 .min(persisted.0.saturating_sub(group.committed.0));
-            group.committed = group.committed.max(LogIndex(persisted.0 - back));
+            group.committed = group.committed.max(LogIndex(persisted.0 - lag));
             group.committed
         });
         if let Some(index) = index.filter(|index| index.0 > 0) {
@@ -73,17 +84,17 @@ impl Writer {
         }
     }
 
-    /// Works until the node goes down, or all are to rest.
-    pub(super) async fn work(self, mut random: Random) {
+    /// Runs bursts of random operations until the node goes down or the writers are stopped.
+    pub(super) async fn work/*>run*/(self, mut random: Random) {
         while !self.model.with(|model| model.rests) {
-            let busy = random.chance(300);
-            for _ in 0..1 + random.below(if busy { 30 } else { 3 }) {
+            let is_busy = random.chance(300);
+            for _ in 0..1 + random.below(if is_busy { 30 } else { 3 }) {
                 self.step(&mut random).await;
             }
-            let rest = Duration::from_micros(random.below(3000));
-            self.rt.sleep(rest).await;
+            let pause = Duration::from_micros(random.below(3000));
+            self.rt.sleep(pause).await;
         }
-        // The last entries may be on their way.
+        // Change some durabilities while the last entries may still be in flight.
         for id in self.my_groups() {
             if random.chance(300) {
                 self.configure(id, &mut random);
@@ -91,7 +102,8 @@ impl Writer {
         }
     }
 
-    async fn step(&self, random: &mut Random) {
+    /// Runs one random operation on a random group of this core, or creates a group.
+    async fn step/*>random_step*/(&self, random: &mut Random) {
         let groups = self.my_groups();
         if groups.is_empty() || (groups.len() < 3 && random.chance(50)) {
             self.create(random);
@@ -113,11 +125,12 @@ impl Writer {
         }
     }
 
-    fn create(&self, random: &mut Random) {
-        let cores = self.cores;
-        let me = self.rt.core();
+    /// Creates a group with a random durability, under the next id that this core owns.
+    fn create/*>create_group*/(&self, random: &mut Random) {
+        let core_count = self.cores;
+        let local_core = self.rt.core();
         let (id, topic, partition) = self.model.with(|model| {
-            while owner(GroupId(model.next_group + 1), cores) != me {
+            while owner(GroupId(model.next_group + 1), core_count) != local_core {
                 model.next_group += 1;
             }
             let id = model.add_group();
@@ -133,8 +146,8 @@ impl Writer {
         }
     }
 
-    /// What is under way may be acknowledged by the new durability.
-    fn configure(&self, id: GroupId, random: &mut Random) {
+    /// Sets a random durability for a group. Entries in flight may be acknowledged under the new one.
+    fn configure/*>change_durability*/(&self, id: GroupId, random: &mut Random) {
         let durability = random_durability(random);
         self.with(id, |group| group.set_durability(durability));
         let config = GroupConfig {
@@ -144,21 +157,25 @@ impl Writer {
         self.log.configure(id, config);
     }
 
-    fn append(&self, id: GroupId, size: Size, random: &mut Random) {
+    /// Appends random entries at the end of a group's log, in the current term.
+    fn append(&self, id: GroupId, sizes: Size, random: &mut Random) {
         let Some((last, end, term)) =
             self.with(id, |group| (group.last_index(), group.end(), group.term()))
         else {
             return;
         };
         let term = Term(term.0.max(1));
-        let from = (last.next(), end);
-        self.put(id, from, term, size, random);
+                let from = AppendPosition {
+                    index: last.next(),
+                    offset: end,
+                };
+        self.put(id, from, term, sizes, random);
     }
 
-    /// More than the journal has room for.
+    /// Appends many large batches at once, to exceed the capacity of the journal.
     pub(super) fn flood(&self, random: &mut Random) {
         for id in self.my_groups() {
-            // Nothing is appended while another log takes the place of the group's.
+            // Nothing may be appended while a snapshot is being installed.
             if self.with(id, |group| group.turn()).flatten().is_none() {
                 continue;
             }
@@ -168,41 +185,48 @@ impl Writer {
         }
     }
 
-    /// A new leader's entries cut off some that were not committed.
+    /// Replaces a random number of uncommitted entries with entries of a new term, as a new leader
+    /// does.
     fn truncate(&self, id: GroupId, random: &mut Random) {
-        let found = self.with(id, |group| {
+        let truncation = self.with(id, |group| {
             let first = group.committed.next();
             let last = group.last_index();
-            let cut = LogIndex(first.0 + random.below(last.next().0 + 1 - first.0));
-            let end = match cut.0 - 1 {
+            let index = LogIndex(first.0 + random.below(last.next().0 + 1 - first.0));
+            let offset = match index.0 - 1 {
                 0 => Offset(0),
-                before => group
-                    .entry(LogIndex(before))
-                    .map_or(Offset(0), |e| e.next_offset),
+                previous => group
+                    .entry(LogIndex(previous))
+                    .map_or(Offset(0), |entry| entry.next_offset),
             };
-            (cut, end, Term(group.term().0 + 1))
+                        let from = AppendPosition { index, offset };
+                        (from, Term(group.term().0 + 1))
         });
-        if let Some((cut, end, term)) = found {
-            self.put(id, (cut, end), term, Size::Mixed, random);
+        if let Some((from, term)) = truncation {
+            self.put(id, from, term, Size::Mixed, random);
         }
     }
 
-    fn put(
+    /// Appends one to three random entries at `from`, and updates the model if the log accepts
+    /// them. A new term always comes with a hard state.
+    fn put/*>append_at*/(
         &self,
         id: GroupId,
-        from: (LogIndex, Offset),
+        from: AppendPosition,
         term: Term,
-        size: Size,
+        sizes: Size,
         random: &mut Random,
     ) {
         let mut entries = Vec::new();
-        let (mut index, mut offset) = from;
+        let mut position = from;
         for _ in 0..1 + random.below(3) {
-            let entry = self.entry((index, offset), term, size, random);
-            (index, offset) = (index.next(), entry.next_offset);
+            let entry = self.entry(position, term, sizes, random);
+                        position = AppendPosition {
+                            index: entry.index.next(),
+                            offset: entry.next_offset,
+                        };
             entries.push(entry);
         }
-        let bytes: u64 = entries.iter().map(|e| e.data.len() as u64).sum();
+        let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
         if let Err(error) = self.log.admit(id, bytes) {
             assert!(may_refuse(error.kind), "admit: {error}");
             return;
@@ -229,22 +253,25 @@ impl Writer {
         }
     }
 
-    fn entry(
+    /// Builds an entry for `position`: usually a batch, and sometimes a leader's opening or a log
+    /// start.
+    fn entry/*>random_entry*/(
         &self,
-        (index, base): (LogIndex, Offset),
+                position: AppendPosition,
         term: Term,
-        size: Size,
+        sizes: Size,
         random: &mut Random,
     ) -> Entry {
+                let AppendPosition { index, offset } = position;
         let (kind, data, count) = match random.below(20) {
             0 => (EntryKind::Opening, Bytes::new(), 0),
             1 => (
                 EntryKind::LogStart,
-                Bytes::copy_from_slice(&base.0.to_le_bytes()),
+                Bytes::copy_from_slice(&offset.0.to_le_bytes()),
                 0,
             ),
             _ => {
-                let (bytes, count) = random_batch(random, size, base, term, self.rt.wall());
+                let (bytes, count) = random_batch(random, sizes, offset, term, self.rt.wall());
                 (EntryKind::Batch, bytes, count)
             }
         };
@@ -252,13 +279,13 @@ impl Writer {
             index,
             term,
             kind,
-            base_offset: base,
-            next_offset: base.plus(count),
+            base_offset: offset,
+            next_offset: offset.plus(count),
             data,
         }
     }
 
-    /// A vote alone.
+    /// Appends a hard state with a vote in a new term, without entries.
     fn vote(&self, id: GroupId, random: &mut Random) {
         let hard_state = self.with(id, |group| HardState {
             term: Term(group.term().0 + 1),
@@ -274,17 +301,17 @@ impl Writer {
         }
     }
 
-    /// The log start moves to some committed entry, or into it.
+    /// Moves the log start to a random committed entry, possibly into the middle of its batch.
     fn trim(&self, id: GroupId, random: &mut Random) {
         let start = self.with(id, |group| {
             let first = group.start().index.0;
             let last = group.committed.0;
             let index = LogIndex(first + random.below(last.checked_sub(first)?.max(1)));
             let entry = group.entry(index)?;
-            let inside = entry.next_offset.0 - entry.base_offset.0;
+            let record_count = entry.next_offset.0 - entry.base_offset.0;
             let offset = entry
                 .base_offset
-                .plus(random.below(inside.max(1) as u64) as i64);
+                .plus(random.below(record_count.max(1) as u64) as i64);
             let start = LogStart {
                 index,
                 term_before: group.term_at(LogIndex(index.0 - 1)),
@@ -298,10 +325,10 @@ impl Writer {
         }
     }
 
-    /// Another log takes the place of a group's; somebody reads meanwhile.
-    async fn begin(&self, id: GroupId, random: &mut Random) {
-        let begin = self.with(id, |group| {
-            // The log is fenced.
+    /// Replaces a group's log with a random snapshot, while another task reads the group.
+    async fn begin/*>install_snapshot*/(&self, id: GroupId, random: &mut Random) {
+        let snapshot = self.with(id, |group| {
+            // An earlier snapshot is still pending only if the log is fenced.
             group.turn()?;
             let index = LogIndex(1 + random.below(group.last_index().0 + 40));
             let term = group.term();
@@ -313,7 +340,7 @@ impl Writer {
                 1 => Term(0),
                 _ => Term(1 + random.below(term.0 + 1)),
             };
-            let begin = LogSnapshot {
+            let snapshot = LogSnapshot {
                 start: LogStart {
                     index,
                     term_before,
@@ -329,41 +356,42 @@ impl Writer {
                     .chance(700)
                     .then(|| Bytes::from(vec![7; index.0 as usize])),
             };
-            group.begin(&begin);
-            Some(begin)
+            group.begin(&snapshot);
+            Some(snapshot)
         });
-        let Some(begin) = begin.flatten() else { return };
+        let Some(snapshot) = snapshot.flatten() else { return };
         let reader = Reader::new(self.log.clone(), id, self.model.clone());
         let disk = settings(&self.rt);
-        let mut other = Random::new(random.next_u64());
+        let mut reader_random = Random::new(random.next_u64());
         self.rt
-            .spawn(async move { reader.look(&mut other, disk).await });
+            .spawn(async move { reader.look(&mut reader_random, disk).await });
         let LogSnapshot {
             start,
             next_offset,
             hard_state,
             checkpoint,
-        } = begin;
-        let begun = self
+        } = snapshot;
+        let result = self
             .log
             .install_snapshot(id, start, next_offset, hard_state, checkpoint);
-        let begun = begun.await;
-        if let Err(error) = &begun {
-            assert!(may_refuse(error.kind), "begin: {error}");
+        let result = result.await;
+        if let Err(error) = &result {
+            assert!(may_refuse(error.kind), "install a snapshot: {error}");
         }
-        // Nobody knows which one counts.
-        let is_open = begun
+        // If the log was fenced, only the next recovery shows which of the two logs is valid.
+        let is_undecided = result
             .as_ref()
             .is_err_and(|error| error.kind == Kind::Fenced);
-        if !is_open {
-            self.with(id, |group| group.end_begin(begun.is_ok()));
+        if !is_undecided {
+            self.with(id, |group| group.end_begin(result.is_ok()));
         }
     }
 
-    async fn remove(&self, id: GroupId) {
+    /// Removes a group from the model, and then from the log.
+    async fn remove/*>remove_group*/(&self, id: GroupId) {
         self.model.with(|model| model.remove_group(id));
-        let place = self.model.with(|model| model.removed.get(&id).copied());
-        if let Some((topic, partition)) = place {
+        let removed = self.model.with(|model| model.removed.get(&id).copied());
+        if let Some((topic, partition)) = removed {
             match self.log.remove_group(id, topic, partition).await {
                 Ok(()) => {}
                 Err(error) => assert!(may_refuse(error.kind), "remove: {error}"),
@@ -372,8 +400,8 @@ impl Writer {
     }
 }
 
-/// What a log may answer to what it cannot take.
-pub(super) fn may_refuse(kind: Kind) -> bool {
+/// Returns whether a log may refuse a valid operation with this kind of error.
+pub(super) fn may_refuse/*>is_valid_refusal*/(kind: Kind) -> bool {
     matches!(
         kind,
         Kind::Fenced | Kind::DiskFull | Kind::Overloaded | Kind::Closed | Kind::Io

@@ -1,4 +1,4 @@
-//! Consumers: each request asks for several partitions, with all sorts of limits.
+//! Consumers that fetch several partitions per request, with random limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,181 +11,192 @@ use corelog_simkafka::{Answer, ErrorCode, Fetch, FetchPart, Fetched, Refusal};
 use super::context::Context;
 use super::sessions::Sessions;
 
-/// The records of what was fetched from an offset on, and the offset to go on from.
-pub(in crate::cluster) struct Records {
-    pub found: Vec<(i64, Value)>,
-    pub next: i64,
+/// The limit on the decompressed records of one batch.
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+
+/// The records that a consumer takes from one partition of a fetch response.
+pub(in crate::cluster) struct Records/*>DecodedFetch*/ {
+    /// The offset and the value of each record.
+    pub found/*>records*/: Vec<(i64, Value)>,
+    /// The offset of the next fetch.
+    pub next/*>next_offset*/: i64,
 }
 
 impl Records {
-    /// As clients read an answer: what is in an aborted transaction is left out by those who do not
-    /// want to see it.
-    pub(in crate::cluster) fn of(fetched: &Fetched, from: i64, view: View) -> Self {
-        let mut all = Self {
+    /// Decodes the records from `fetch_offset` on, as a Kafka client does. Under `read_committed`,
+    /// it skips the records of aborted transactions.
+    pub(in crate::cluster) fn of/*>new*/(fetched: &Fetched, fetch_offset: i64, isolation: View) -> Self {
+        let mut decoded = Self {
             found: Vec::new(),
-            next: from,
+            next: fetch_offset,
         };
-        let mut named = fetched.aborted.iter().peekable();
-        let mut aborted: BTreeSet<ProducerId> = BTreeSet::new();
+        let mut aborted_transactions = fetched.aborted.iter().peekable();
+        // A producer is in this set from the start of an aborted transaction until its marker.
+        let mut aborted_producers: BTreeSet<ProducerId> = BTreeSet::new();
         for batch in batches(&fetched.batches) {
-            let (header, batch) = batch.expect("whole batches");
-            all.next = header.next_offset().0;
+            let (header, batch) = batch.expect("complete batches");
+            decoded.next = header.next_offset().0;
             while let Some((producer, _)) =
-                named.next_if(|(_, first)| *first <= header.last_offset())
+                aborted_transactions.next_if(|(_, first_offset)| *first_offset <= header.last_offset())
             {
-                aborted.insert(*producer);
+                aborted_producers.insert(*producer);
             }
-            let marker = EndMarker::parse(&header, batch).expect("a sound marker");
+            let marker = EndMarker::parse(&header, batch).expect("a valid marker");
             if let Some(marker) = marker {
                 if !marker.committed {
-                    aborted.remove(&header.producer_id);
+                    aborted_producers.remove(&header.producer_id);
                 }
                 continue;
             }
-            let is_in_one = header.attributes.is_transactional();
-            if view == View::Committed && is_in_one && aborted.contains(&header.producer_id) {
+            let is_transactional = header.attributes.is_transactional();
+            if isolation == View::Committed && is_transactional && aborted_producers.contains(&header.producer_id) {
                 continue;
             }
-            let records = records(batch, 64 << 20).expect("a sound batch");
+            let records = records(batch, DECOMPRESSED_BYTES_MAX).expect("a valid batch");
             for record in records.iter() {
-                let record = record.expect("a sound record");
+                let record = record.expect("a valid record");
                 let value = record.value.and_then(|value| value.first_chunk());
                 let value = Value(u64::from_le_bytes(*value.expect("eight bytes")));
-                if record.offset.0 >= from {
-                    all.found.push((record.offset.0, value));
+                if record.offset.0 >= fetch_offset {
+                    decoded.found.push((record.offset.0, value));
                 }
             }
         }
-        all
+        decoded
     }
 }
 
-/// Some partitions from their places on. None if nobody answers.
+/// Fetches the partitions at the given offsets with random limits, usually from the leader of the
+/// first one. Returns `None` if no response arrives.
 async fn fetch(
     cx: &Context,
     sessions: &mut Sessions,
-    places: &[(Key, i64)],
-    view: View,
+    positions: &[(Key, i64)],
+    isolation: View,
     random: &mut Random,
 ) -> Option<Answer<Vec<Result<Fetched, Refusal>>>> {
-    let (first, _) = places[0];
-    let limit = |random: &mut Random| {
-        let most = [100, 3_000, 60_000, 2_000_000][random.below(4) as usize];
-        1 + random.below(most)
+    let (first_key, _) = positions[0];
+    let random_limit = |random: &mut Random| {
+        let upper_bound = [100, 3_000, 60_000, 2_000_000][random.below(4) as usize];
+        1 + random.below(upper_bound)
     };
-    let parts = places.iter().map(|(key, offset)| FetchPart {
+    let parts = positions.iter().map(|(key, offset)| FetchPart {
         partition: cx.partition(*key),
         offset: Offset(*offset),
-        bytes_max: limit(random),
+        bytes_max: random_limit(random),
     });
     let parts = parts.collect();
-    let least = [1, 2_000, 100_000][random.below(3) as usize];
+    let bytes_min_bound = [1, 2_000, 100_000][random.below(3) as usize];
     let request = Fetch {
-        is_read_committed: view == View::Committed,
+        is_read_committed: isolation == View::Committed,
         wait_max: Duration::from_millis([0, 50, 500][random.below(3) as usize]),
-        bytes_min: 1 + random.below(least),
-        bytes_max: limit(random),
+        bytes_min: 1 + random.below(bytes_min_bound),
+        bytes_max: random_limit(random),
         parts,
     };
-    let node = cx.pick(first, random);
+    let node = cx.pick(first_key, random);
     // The next connection may lead to another core.
     if random.chance(100) {
         sessions.close(node.id);
     }
-    sessions.ask(cx, &node, |to| to.fetch(&request)).await
+    sessions.ask(cx, &node, |connection| connection.fetch(&request)).await
 }
 
-/// None if nobody tells it now.
-pub(in crate::cluster) async fn log_start(
+/// Requests a partition's log start offset once. Returns `None` if the request fails.
+pub(in crate::cluster) async fn log_start/*>fetch_log_start*/(
     cx: &Context,
     key: Key,
     random: &mut Random,
 ) -> Option<i64> {
     let node = cx.pick(key, random);
     let mut sessions = Sessions::default();
-    let asked = sessions.ask(cx, &node, |to| to.log_start(cx.partition(key)));
-    Some(asked.await?.told.ok()?.0)
+    let response = sessions.ask(cx, &node, |connection| connection.log_start(cx.partition(key)));
+    Some(response.await?.told.ok()?.0)
 }
 
-/// Reads on, from node to node; now and then starts anew somewhere.
+/// Runs a consumer of all partitions until the run ends. It occasionally seeks back to a random
+/// offset.
 pub(in crate::cluster) async fn consume(
     cx: Context,
     process: Process,
-    view: View,
+    isolation: View,
     mut random: Random,
 ) {
-    let mut places: BTreeMap<Key, i64> = cx.all_keys().into_iter().map(|k| (k, 0)).collect();
+    let mut positions: BTreeMap<Key, i64> = cx.all_keys().into_iter().map(|key| (key, 0)).collect();
     let mut sessions = Sessions::default();
     while !cx.is_ending() {
         if random.chance(20) {
             let key = cx.any_key(&mut random);
-            let offset = random.below(places[&key] as u64 + 1) as i64;
+            let offset = random.below(positions[&key] as u64 + 1) as i64;
             seek(&cx, process, key, offset);
-            places.insert(key, offset);
+            positions.insert(key, offset);
         }
-        let mut asked: Vec<(Key, i64)> = places.iter().map(|(k, o)| (*k, *o)).collect();
-        let first = random.below(asked.len() as u64) as usize;
-        asked.rotate_left(first);
-        asked.truncate(1 + random.below(asked.len() as u64) as usize);
-        let polls = asked.iter().map(|(key, _)| {
+        let mut requested: Vec<(Key, i64)> = positions.iter().map(|(key, offset)| (*key, *offset)).collect();
+        let first = random.below(requested.len() as u64) as usize;
+        requested.rotate_left(first);
+        requested.truncate(1 + random.below(requested.len() as u64) as usize);
+        let polls = requested.iter().map(|(key, _)| {
             let key = *key;
-            cx.invoke(process, Action::Poll { key, view })
+            cx.invoke(process, Action::Poll { key, view: isolation })
         });
         let polls: Vec<_> = polls.collect();
-        let Some(answer) = fetch(&cx, &mut sessions, &asked, view, &mut random).await else {
+        let Some(response) = fetch(&cx, &mut sessions, &requested, isolation, &mut random).await else {
             polls
                 .into_iter()
                 .for_each(|poll| cx.complete(poll, Outcome::Unknown));
             cx.rest(&mut random).await;
             continue;
         };
-        for (((key, offset), poll), told) in asked.into_iter().zip(polls).zip(answer.told) {
-            let code = match told {
+        for (((key, offset), poll), result) in requested.into_iter().zip(polls).zip(response.told) {
+            let code = match result {
                 Ok(fetched) => {
-                    let Records { found, next } = Records::of(&fetched, offset, view);
-                    places.insert(key, next);
-                    cx.complete_at(answer.at, poll, Outcome::Read { records: found });
+                    let Records { found: records, next } = Records::of(&fetched, offset, isolation);
+                    positions.insert(key, next);
+                    cx.complete_at(response.at, poll, Outcome::Read { records });
                     continue;
                 }
                 Err(refusal) => refusal.code,
             };
             cx.complete(poll, Outcome::Failed);
-            let is_sound = code != ErrorCode::KAFKA_STORAGE_ERROR;
-            assert!(
-                is_sound || cx.rots,
-                "a sound disk is not read at {offset} of {key:?}"
-            );
-            // It may be beyond the end, too: a node that is alone may have lost that.
+                        let is_storage_error = code == ErrorCode::KAFKA_STORAGE_ERROR;
+                        assert!(
+                            !is_storage_error || cx.rots,
+                            "storage error on a healthy disk at offset {offset} of {key:?}"
+                        );
+            // The offset may also be beyond the log end, because a single node may lose its latest
+            // records. So seek only if the log start has passed the offset.
             if code == ErrorCode::OFFSET_OUT_OF_RANGE
                 && let Some(start) = log_start(&cx, key, &mut random).await
                 && start > offset
             {
                 seek(&cx, process, key, start);
-                places.insert(key, start);
+                positions.insert(key, start);
             }
         }
         cx.rest(&mut random).await;
     }
 }
 
-fn seek(cx: &Context, process: Process, key: Key, offset: i64) {
-    let id = cx.invoke(process, Action::Seek { key, offset });
-    cx.complete(id, Outcome::Done);
+/// Records in the history that a consumer has moved to `offset`.
+fn seek/*>record_seek*/(cx: &Context, process: Process, key: Key, offset: i64) {
+    let operation = cx.invoke(process, Action::Seek { key, offset });
+    cx.complete(operation, Outcome::Done);
 }
 
-/// Reads all that there is of a partition, however long it takes. Every transaction comes to an end.
-pub(in crate::cluster) async fn read_all(cx: &Context, key: Key, view: View, random: &mut Random) {
-    let id = cx.invoke(Process(u32::MAX), Action::FinalRead { key, view });
-    let mut all = Vec::new();
+/// Reads a partition up to its high watermark, and records that as the final read in the history.
+/// It has no timeout, and relies on every transaction ending eventually.
+pub(in crate::cluster) async fn read_all/*>final_read*/(cx: &Context, key: Key, isolation: View, random: &mut Random) {
+    let operation = cx.invoke(Process(u32::MAX), Action::FinalRead { key, view: isolation });
+    let mut all_records = Vec::new();
     let mut offset = 0;
     let mut sessions = Sessions::default();
     loop {
-        let answer = fetch(cx, &mut sessions, &[(key, offset)], view, random).await;
-        match answer.and_then(|mut answer| answer.told.pop()) {
+        let response = fetch(cx, &mut sessions, &[(key, offset)], isolation, random).await;
+        match response.and_then(|mut response| response.told.pop()) {
             Some(Ok(fetched)) => {
-                let records = Records::of(&fetched, offset, view);
-                offset = records.next;
-                all.extend(records.found);
+                let decoded = Records::of(&fetched, offset, isolation);
+                offset = decoded.next;
+                all_records.extend(decoded.found);
                 if offset >= fetched.high_watermark.0 {
                     break;
                 }
@@ -200,5 +211,5 @@ pub(in crate::cluster) async fn read_all(cx: &Context, key: Key, view: View, ran
             _ => cx.rest(random).await,
         }
     }
-    cx.complete(id, Outcome::Read { records: all });
+    cx.complete(operation, Outcome::Read { records: all_records });
 }

@@ -1,4 +1,4 @@
-//! What all clients share.
+//! The state and the helper functions that all clients of a run share.
 
 use std::time::Duration;
 
@@ -13,54 +13,68 @@ use crate::cluster::node::Node;
 use crate::cluster::testbed::Harm;
 use crate::cluster::topics::Topic;
 
+/// The state that all clients of a run share: the nodes, the partitions and the history.
 #[derive(Clone)]
-pub(in crate::cluster) struct Context {
+pub(in crate::cluster) struct Context/*>ClientContext*/ {
+    /// The runtime of the clients' host.
     pub rt: Runtime,
     pub nodes: Vec<Node>,
+    /// The partitions that the clients use, indexed by the history's [`Key`].
     pub keys: Vec<PartitionKey>,
-    /// Of their topics.
+    /// The topic of each partition in `keys`.
     pub topics: Vec<Topic>,
+    /// The operations of all clients, with their outcomes.
     pub history: Shared<History>,
-    pub harm: Shared<Harm>,
+    /// The faults that were injected so far.
+    pub harm/*>fault_counts*/: Shared<Harm>,
+    /// The next unused record value.
     pub next_value: Shared<u64>,
-    pub next_transaction: Shared<u64>,
-    /// A disk doesn't keep what it was given: who reads that is told to come again.
-    pub rots: bool,
-    /// Set when the cluster is healed: from then on, clients come to an end.
+    /// The number of the transaction that began last.
+    pub next_transaction/*>last_transaction*/: Shared<u64>,
+    /// Whether bits flip on a node's disk, so that a fetch may fail with a retriable storage error.
+    pub rots/*>has_bit_rot*/: bool,
+    /// Set when all faults are healed. The clients then finish their work and return.
     pub ending: Shared<bool>,
-    /// Set when nobody writes any more: then the members of share groups come to their end.
-    pub written: Shared<bool>,
+    /// Set when all producers have finished. The members of share groups then consume the rest and
+    /// return.
+    pub written/*>writers_done*/: Shared<bool>,
 }
 
-/// How long a client waits for an answer.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a client waits for a response.
+pub(super) const PATIENCE/*>REQUEST_TIMEOUT*/: Duration = Duration::from_secs(5);
 
 impl Context {
+    /// Records the start of an operation in the history.
     pub(in crate::cluster) fn invoke(&self, process: Process, action: Action) -> OperationId {
         let now = self.rt.now();
-        self.history.with(|h| h.invoke(now, process, action))
+        self.history.with(|history| history.invoke(now, process, action))
     }
 
+    /// Records the outcome of an operation in the history, at the current time.
     pub(in crate::cluster) fn complete(&self, id: OperationId, outcome: Outcome) {
         self.complete_at(self.rt.now(), id, outcome);
     }
 
-    pub(super) fn complete_at(&self, at: Monotonic, id: OperationId, outcome: Outcome) {
-        self.history.with(|h| h.complete(at, id, outcome));
+    /// Records the outcome of an operation in the history, at the given time.
+    pub(super) fn complete_at(&self, time: Monotonic, id: OperationId, outcome: Outcome) {
+        self.history.with(|history| history.complete(time, id, outcome));
     }
 
+    /// Returns whether the clients should finish their work.
     pub(in crate::cluster) fn is_ending(&self) -> bool {
         self.ending.with(|ending| *ending)
     }
 
-    pub(super) fn is_written(&self) -> bool {
+    pub(super) fn is_written/*>are_writers_done*/(&self) -> bool {
         self.written.with(|written| *written)
     }
 
-    pub(super) fn key(&self, key: Key) -> PartitionKey {
+    /// Returns the broker's key for a partition of the history.
+    pub(super) fn key/*>partition_key*/(&self, key: Key) -> PartitionKey {
         self.keys[key.0 as usize]
     }
 
+    /// Returns the topic and the index by which Kafka requests name a partition of the history.
     pub(in crate::cluster) fn partition(&self, key: Key) -> Partition {
         let PartitionKey { topic, partition } = self.key(key);
         Partition {
@@ -70,40 +84,45 @@ impl Context {
         }
     }
 
+    /// Returns the history's keys of all partitions.
     pub(in crate::cluster) fn all_keys(&self) -> Vec<Key> {
         (0..self.keys.len() as u32).map(Key).collect()
     }
 
-    pub(in crate::cluster) fn any_node(&self, random: &mut Random) -> Node {
+    pub(in crate::cluster) fn any_node/*>random_node*/(&self, random: &mut Random) -> Node {
         self.nodes[random.below(self.nodes.len() as u64) as usize].clone()
     }
 
-    /// A client that is refused a connection tries the next node at once.
-    pub(super) fn serving_node(&self, random: &mut Random) -> Node {
+    /// Returns a random node that is serving, or any node if none is. This models a client that
+    /// tries the next node as soon as a connection is refused.
+    pub(super) fn serving_node/*>random_serving_node*/(&self, random: &mut Random) -> Node {
         let first = random.below(self.nodes.len() as u64) as usize;
-        let mut all = self.nodes[first..].iter().chain(&self.nodes[..first]);
-        let found = all.find(|node| node.is_serving());
-        found.unwrap_or(&self.nodes[first]).clone()
+        let mut candidates = self.nodes[first..].iter().chain(&self.nodes[..first]);
+        let serving = candidates.find(|node| node.is_serving());
+        serving.unwrap_or(&self.nodes[first]).clone()
     }
 
-    pub(super) fn any_key(&self, random: &mut Random) -> Key {
+    /// Returns the history's key of a random partition.
+    pub(super) fn any_key/*>random_key*/(&self, random: &mut Random) -> Key {
         Key(random.below(self.keys.len() as u64) as u32)
     }
 
-    /// Mostly the node that is said to lead, else any.
-    pub(super) fn pick(&self, key: Key, random: &mut Random) -> Node {
-        let any = self.any_node(random);
+    /// Chooses the node for a request about a partition: usually the leader that a random node
+    /// reports, and otherwise that random node.
+    pub(super) fn pick/*>likely_leader*/(&self, key: Key, random: &mut Random) -> Node {
+        let random_node = self.any_node(random);
         if self.nodes.len() == 1 || random.chance(150) {
-            return any;
+            return random_node;
         }
-        let leader = any
+        let leader = random_node
             .broker(random.next_u64())
             .and_then(|broker| broker.leadership(self.key(key)).leader);
-        let found = self.nodes.iter().find(|node| Some(node.id) == leader);
-        found.cloned().unwrap_or(any)
+        let leader_node = self.nodes.iter().find(|node| Some(node.id) == leader);
+        leader_node.cloned().unwrap_or(random_node)
     }
 
-    pub(in crate::cluster) fn values(&self, count: u64) -> Vec<Value> {
+    /// Allocates `count` record values that are unique in the run.
+    pub(in crate::cluster) fn values/*>next_values*/(&self, count: u64) -> Vec<Value> {
         self.next_value.with(|next| {
             let first = *next;
             *next += count;
@@ -111,6 +130,7 @@ impl Context {
         })
     }
 
+    /// Allocates a transaction number that is unique in the run.
     pub(super) fn next_transaction(&self) -> Transaction {
         self.next_transaction.with(|next| {
             *next += 1;
@@ -122,37 +142,40 @@ impl Context {
         self.topics[key.0 as usize].is_compacted
     }
 
-    /// Whether what is acknowledged there survives everything.
-    pub(in crate::cluster) fn keeps(&self, key: Key) -> bool {
+    /// Returns whether the partition has the durability `disk`, so that acknowledged records
+    /// survive every fault.
+    pub(in crate::cluster) fn keeps/*>is_durable*/(&self, key: Key) -> bool {
         self.topics[key.0 as usize].durability == Durability::Disk
     }
 
-    /// A partition has taken a later batch before the first.
+    /// Checks that a partition had a reason to report a sequence gap before a producer's oldest
+    /// pending batch. It does so after it has accepted a later batch first. `sequences` describes
+    /// the pending batches for the panic message.
     ///
     /// # Panics
-    /// If it must know what the producer had written.
-    pub(super) fn check_doubt(&self, key: Key, sequences: &str) {
+    /// If the partition can't have lost track of what the producer had written.
+    pub(super) fn check_doubt/*>assert_gap_is_allowed*/(&self, key: Key, sequences: &str) {
         // A majority that crashed without flushing can't tell whether it lost records. That enters
         // the history only here, so that all other runs keep their checks of order and duplicates.
         if !self.keeps(key) && self.harm.with(|harm| harm.majority_crashes > 0) {
-            let id = self.invoke(Process(u32::MAX), Action::Doubt { key });
-            self.complete(id, Outcome::Done);
+            let operation = self.invoke(Process(u32::MAX), Action::Doubt { key });
+            self.complete(operation, Outcome::Done);
         }
-        let may_doubt = self.history.with(|history| history.has_doubted(key));
+        let may_have_lost_state = self.history.with(|history| history.has_doubted(key));
         assert!(
-            may_doubt,
-            "{key:?} misses something before the first batch: {sequences}"
+            may_have_lost_state,
+            "{key:?} reports a sequence gap before the oldest pending batch: {sequences}"
         );
     }
 
-    /// Whether a client asks a coordinator again after this error.
-    pub(super) fn is_passing(&self, code: ErrorCode) -> bool {
+    /// Returns whether a client retries a request to a coordinator after this error.
+    pub(super) fn is_passing/*>is_retriable*/(&self, code: ErrorCode) -> bool {
         match code {
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
             | ErrorCode::NOT_COORDINATOR
             | ErrorCode::CONCURRENT_TRANSACTIONS => true,
-            // One of several nodes may not have heard of the topic yet.
+            // In a cluster, a node may not have received the topic's metadata yet.
             ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                 self.nodes.len() > 1
             }
@@ -160,9 +183,10 @@ impl Context {
         }
     }
 
-    pub(super) async fn rest(&self, random: &mut Random) {
-        let long = random.chance(100);
-        let us = random.below(if long { 400_000 } else { 40_000 });
-        self.rt.sleep(Duration::from_micros(us)).await;
+    /// Sleeps for up to 40 ms, or for up to 400 ms in one call of ten.
+    pub(super) async fn rest/*>random_pause*/(&self, random: &mut Random) {
+        let is_long = random.chance(100);
+        let pause_us = random.below(if is_long { 400_000 } else { 40_000 });
+        self.rt.sleep(Duration::from_micros(pause_us)).await;
     }
 }

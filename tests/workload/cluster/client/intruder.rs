@@ -1,4 +1,4 @@
-//! A client without ACLs, on a machine of its own. Every answer that it gets must be a refusal.
+//! A client without ACLs, on a separate host. The nodes must refuse all of its requests.
 
 use std::time::Duration;
 
@@ -9,11 +9,13 @@ use corelog_simkafka::{Acks, Connection, ErrorCode, Fetch, FetchPart, Partition,
 use super::context::Context;
 use crate::batch::{Size, random_batch};
 
-const PATIENCE: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(20);
+/// The time limit for connecting, and for the requests that follow.
+const PATIENCE/*>ATTEMPT_TIMEOUT*/: Duration = Duration::from_secs(1);
+const PAUSE/*>ATTEMPT_INTERVAL*/: Duration = Duration::from_millis(20);
 
-/// Tries each node in turn until the run ends. Gives how often it was refused.
-pub(in crate::cluster) async fn intrude(rt: Runtime, cx: Context) -> u64 {
+/// Sends unauthorized requests to each node in turn until the run ends. Returns the number of
+/// refused attempts.
+pub(in crate::cluster) async fn intrude/*>run_intruder*/(rt: Runtime, cx: Context) -> u64 {
     let mut random = Random::new(rt.random());
     let mut refusals = 0;
     for node in cx.nodes.iter().cycle().take_while(|_| !cx.is_ending()) {
@@ -24,16 +26,17 @@ pub(in crate::cluster) async fn intrude(rt: Runtime, cx: Context) -> u64 {
         };
         let keys = cx.all_keys();
         let partition = cx.partition(keys[random.below(keys.len() as u64) as usize]);
-        let tried = attempt(&rt, &connection, partition, &mut random);
-        if let Ok(Some(())) = timeout(&rt, PATIENCE, tried).await {
+        let requests = attempt(&rt, &connection, partition, &mut random);
+        if let Ok(Some(())) = timeout(&rt, PATIENCE, requests).await {
             refusals += 1;
         }
     }
     refusals
 }
 
-/// None if the connection ends first.
-async fn attempt(
+/// Sends a Produce, a Fetch and a Metadata request, and asserts that each is refused. Returns
+/// `None` if the connection closes first.
+async fn attempt/*>assert_requests_refused*/(
     rt: &Runtime,
     connection: &Connection,
     partition: Partition,
@@ -47,9 +50,9 @@ async fn attempt(
         within: None,
         batches: vec![(partition, batch)],
     };
-    let written = connection.produce(&produce).await?.told.remove(0);
+    let produce_result = connection.produce(&produce).await?.told.remove(0);
     assert_eq!(
-        written.err().map(|r| r.code),
+        produce_result.err().map(|refusal| refusal.code),
         FORBIDDEN,
         "an intruder writes"
     );
@@ -65,8 +68,8 @@ async fn attempt(
         bytes_max: 1000,
         parts: vec![part],
     };
-    let read = connection.fetch(&fetch).await?.told.remove(0);
-    assert_eq!(read.err().map(|r| r.code), FORBIDDEN, "an intruder reads");
+    let fetch_result = connection.fetch(&fetch).await?.told.remove(0);
+    assert_eq!(fetch_result.err().map(|refusal| refusal.code), FORBIDDEN, "an intruder reads");
     let metadata = connection.metadata(partition).await?.told;
     assert_eq!(metadata.leader, None, "an intruder sees a topic");
     Some(())

@@ -1,95 +1,109 @@
-//! What an idempotent producer has to say to one partition, in the order of its sequences.
+//! An idempotent producer's queue of unacknowledged batches for one partition.
 
 use std::collections::VecDeque;
 
 use corelog_base::TimestampMs;
 use corelog_history::{OperationId, Value};
 
-/// How a client goes on after a refusal.
+/// The way in which a producer retries refused batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Habit {
-    /// Java: what was refused goes out again alone, and nothing new before it is through. What is too
-    /// large goes out in parts.
+pub(super) enum Habit/*>RetryStyle*/ {
+    /// Like the Java client: resends a refused batch alone, before any new one. Splits a batch that
+    /// is too large.
     OneByOne,
-    /// librdkafka: everything goes out again at once, in its order. What is too large is given up.
+    /// Like librdkafka: resends all batches at once, in order. Abandons a batch that is too large.
     AllAtOnce,
 }
 
+/// The progress of a batch in the producer's queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
-    /// To be sent.
+enum State/*>BatchState*/ {
+    /// The batch waits to be sent or resent.
     Waiting,
-    /// On its way, or its answer is.
-    Sent,
-    /// It will never be taken. It keeps its place until all before it is written.
-    GivenUp,
+    /// The batch was sent, and its response is outstanding.
+    Sent/*>InFlight*/,
+    /// The broker will never accept the batch. It stays queued until all earlier batches are
+    /// written.
+    GivenUp/*>Abandoned*/,
 }
 
-/// What is sent: the same records each time.
+/// The records of a batch, which are the same in every retry.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Content {
+pub(super) struct Content/*>BatchContent*/ {
     pub values: Vec<Value>,
-    /// Bytes of each record beside its value.
-    pub padding: usize,
-    pub time: TimestampMs,
+    /// The number of zeros after the value in each record.
+    pub padding/*>padding_bytes*/: usize,
+    pub time/*>timestamp*/: TimestampMs,
 }
 
-struct Batch {
+/// An unacknowledged batch in the producer's queue.
+struct Batch/*>QueuedBatch*/ {
+    /// The batch's send operation in the history.
     operation: OperationId,
     content: Content,
-    sequence: i32,
+    sequence/*>base_sequence*/: i32,
     state: State,
+    /// Whether the batch was sent at least once.
     was_sent: bool,
-    /// An answer got lost: it may be written.
+    /// Whether the outcome of an attempt is unknown, so that the batch may be written.
     in_doubt: bool,
 }
 
-/// A batch on its way.
-pub(super) struct Outgoing {
+/// A batch to put into the next produce request.
+pub(super) struct Outgoing/*>OutgoingBatch*/ {
+    /// The batch's send operation in the history.
     pub operation: OperationId,
     pub content: Content,
+    /// The producer epoch.
     pub epoch: i16,
-    pub sequence: i32,
+    pub sequence/*>base_sequence*/: i32,
 }
 
-/// What a broker says of a batch.
+/// The broker's response to one batch, reduced to the cases that a producer distinguishes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Said {
+pub(super) enum Said/*>BatchResponse*/ {
     Written,
-    /// To be sent again.
+    /// The batch was not written, and can be sent again.
     Refused,
+    /// The batch exceeds the broker's size limit.
     TooLarge,
-    /// Something is missing before it.
-    Gap,
-    /// Nothing at all.
-    Nothing,
+    /// The broker expects another sequence: `OUT_OF_ORDER_SEQUENCE_NUMBER`.
+    Gap/*>SequenceGap*/,
+    /// No response arrived, or its error leaves open whether the batch was written.
+    Nothing/*>Unknown*/,
 }
 
-/// What follows for the operation.
+/// The consequence of a response for a queued batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fate {
+pub(super) enum Fate/*>BatchOutcome*/ {
+    /// The batch is acknowledged, and has left the queue.
     Written,
-    /// It stays in the lane.
-    Again,
-    /// The same, but it is the first that is not written, and the broker misses something before it.
-    Missed,
-    /// Its parts are to take its place: see [`Lane::split`].
+    /// The batch stays queued, and will be sent again.
+    Again/*>Retry*/,
+    /// The broker reports a sequence gap before the oldest batch, and no abandoned batch explains
+    /// it. The batch stays queued.
+    Missed/*>UnexpectedGap*/,
+    /// The batch is too large. The caller must replace it with smaller ones through
+    /// [`Lane::split`].
     Split,
-    /// It is not written, unless it is in doubt.
-    GivenUp {
+    /// The batch will not be sent again. It was not written, unless it is `in_doubt`.
+    GivenUp/*>Abandoned*/ {
         in_doubt: bool,
     },
 }
 
-pub(super) struct Lane {
-    habit: Habit,
+/// An idempotent producer's unacknowledged batches for one partition, in sequence order.
+pub(super) struct Lane/*>BatchQueue*/ {
+    habit/*>retry_style*/: Habit,
+    /// The producer epoch under which the batches are sent.
     epoch: i16,
-    /// Of the next batch that is pushed.
-    sequence: i32,
+    /// The base sequence of the next batch that is pushed.
+    sequence/*>next_sequence*/: i32,
     batches: VecDeque<Batch>,
-    /// Something that was given up may be written, or not: then the next batch meets a gap.
-    may_miss: bool,
-    /// It did.
+    /// Whether a batch was abandoned while in doubt. If it was not written, the next batch meets a
+    /// sequence gap.
+    may_miss/*>may_have_gap*/: bool,
+    /// Whether the broker has reported a sequence gap before the oldest batch.
     has_gap: bool,
 }
 
@@ -100,18 +114,18 @@ impl std::fmt::Display for Lane {
             let first = batch.content.values.first();
             let last = batch.content.values.last();
             let state = batch.state;
-            let doubt = batch.in_doubt;
+            let in_doubt = batch.in_doubt;
             write!(f, ", {} of {first:?} to {last:?} {state:?}", batch.sequence)?;
-            f.write_str(if doubt { " in doubt" } else { "" })?;
+            f.write_str(if in_doubt { " in doubt" } else { "" })?;
         }
         Ok(())
     }
 }
 
 impl Lane {
-    pub(super) fn new(habit: Habit, epoch: i16) -> Self {
+    pub(super) fn new(retry_style: Habit, epoch: i16) -> Self {
         Self {
-            habit,
+            habit: retry_style,
             epoch,
             sequence: 0,
             batches: VecDeque::new(),
@@ -128,12 +142,14 @@ impl Lane {
         self.batches.len()
     }
 
+    /// Queues a new batch under the next sequence numbers.
     pub(super) fn push(&mut self, operation: OperationId, content: Content) {
         let batch = self.batch(operation, content);
         self.batches.push_back(batch);
     }
 
-    fn batch(&mut self, operation: OperationId, content: Content) -> Batch {
+    /// Creates a batch, and assigns the next sequence numbers to it.
+    fn batch/*>new_batch*/(&mut self, operation: OperationId, content: Content) -> Batch {
         let sequence = self.sequence;
         self.sequence += content.values.len() as i32;
         Batch {
@@ -146,15 +162,15 @@ impl Lane {
         }
     }
 
-    /// The next batch to send, if one may go now.
-    pub(super) fn next(&mut self) -> Option<Outgoing> {
+    /// Returns the next batch that may be sent now, and marks it as in flight.
+    pub(super) fn next/*>next_to_send*/(&mut self) -> Option<Outgoing> {
         if self.has_gap {
             return None;
         }
-        let at = self.batches.iter().position(|b| b.state != State::Sent)?;
-        let batch = &mut self.batches[at];
-        let waits = batch.was_sent && at > 0 && self.habit == Habit::OneByOne;
-        if batch.state == State::GivenUp || waits {
+        let index = self.batches.iter().position(|queued| queued.state != State::Sent)?;
+        let batch = &mut self.batches[index];
+        let must_wait = batch.was_sent && index > 0 && self.habit == Habit::OneByOne;
+        if batch.state == State::GivenUp || must_wait {
             return None;
         }
         batch.state = State::Sent;
@@ -167,16 +183,18 @@ impl Lane {
         })
     }
 
-    pub(super) fn answered(&mut self, operation: OperationId, said: Said) -> Fate {
-        let found = self.batches.iter().position(|b| b.operation == operation);
-        let at = found.expect("it stays until it is answered");
-        let batch = &mut self.batches[at];
+    /// Applies the broker's response to the batch of `operation`, and returns what becomes of the
+    /// batch.
+    pub(super) fn answered/*>handle_response*/(&mut self, operation: OperationId, response: Said) -> Fate {
+        let position = self.batches.iter().position(|queued| queued.operation == operation);
+        let index = position.expect("a batch stays queued until its response");
+        let batch = &mut self.batches[index];
         batch.state = State::Waiting;
-        match said {
+        match response {
             Said::Written => {
-                self.batches.remove(at);
-                // It was not missing.
-                self.may_miss &= at > 0;
+                self.batches.remove(index);
+                // If the broker accepts the oldest batch, there is no gap before it.
+                self.may_miss &= index > 0;
                 Fate::Written
             }
             Said::Refused => Fate::Again,
@@ -184,7 +202,8 @@ impl Lane {
                 batch.in_doubt = true;
                 Fate::Again
             }
-            Said::Gap if at > 0 => Fate::Again,
+            // An earlier batch is still pending, which explains the gap.
+            Said::Gap if index > 0 => Fate::Again,
             Said::Gap => {
                 self.has_gap = true;
                 if self.may_miss {
@@ -204,21 +223,20 @@ impl Lane {
         }
     }
 
-    pub(super) fn content(&self, operation: OperationId) -> Content {
-        let found = self.batches.iter().find(|b| b.operation == operation);
-        found
-            .expect("it stays until it is answered")
-            .content
-            .clone()
-    }
+        pub(super) fn content(&self, operation: OperationId) -> Content {
+            let batch = self.batches.iter().find(|queued| queued.operation == operation);
+            let batch = batch.expect("a batch stays queued until its response");
+            batch.content.clone()
+        }
 
-    /// Puts parts into the place of a batch. They have its sequences: it may have been written whole.
+    /// Replaces a batch with its `parts`. They keep its sequence numbers, because the original may
+    /// have been written.
     pub(super) fn split(&mut self, operation: OperationId, parts: Vec<(OperationId, Content)>) {
-        let found = self.batches.iter().position(|b| b.operation == operation);
-        let at = found.expect("it stays until it is answered");
-        let whole = self.batches.remove(at).expect("found there");
-        let mut sequence = whole.sequence;
-        for (place, (operation, content)) in (at..).zip(parts) {
+        let position = self.batches.iter().position(|queued| queued.operation == operation);
+        let index = position.expect("a batch stays queued until its response");
+        let original = self.batches.remove(index).expect("the index is in the queue");
+        let mut sequence = original.sequence;
+        for (part_index, (operation, content)) in (index..).zip(parts) {
             let count = content.values.len() as i32;
             let part = Batch {
                 operation,
@@ -226,43 +244,44 @@ impl Lane {
                 sequence,
                 state: State::Waiting,
                 was_sent: true,
-                in_doubt: whole.in_doubt,
+                in_doubt: original.in_doubt,
             };
-            self.batches.insert(place, part);
+            self.batches.insert(part_index, part);
             sequence += count;
         }
     }
 
-    /// Forgets everything: the operations, and whether each was sent.
+    /// Empties the queue. Returns the operations that still need an outcome, each with whether its
+    /// batch was ever sent.
     pub(super) fn clear(&mut self) -> Vec<(OperationId, bool)> {
         let batches = self.batches.drain(..);
-        // What was given up has its outcome already.
+        // An abandoned batch already has its outcome in the history.
         let batches = batches.filter(|batch| batch.state != State::GivenUp);
-        batches.map(|b| (b.operation, b.was_sent)).collect()
+        batches.map(|queued| (queued.operation, queued.was_sent)).collect()
     }
 
-    /// Takes out what was given up, once all before it is written and nothing is on its way. True if the
-    /// rest needs an epoch of its own: see [`Lane::renumber`].
-    pub(super) fn is_broken(&mut self) -> bool {
-        if self.batches.iter().any(|b| b.state == State::Sent) {
+    /// Removes abandoned batches from the front of the queue, unless a batch is in flight. Returns
+    /// whether the sequence has a gap, so that the rest needs a new epoch from [`Lane::renumber`].
+    pub(super) fn is_broken/*>prune_and_check_gap*/(&mut self) -> bool {
+        if self.batches.iter().any(|queued| queued.state == State::Sent) {
             return false;
         }
-        let mut is_broken = self.has_gap;
+        let mut needs_new_epoch = self.has_gap;
         while let Some(first) = self.batches.front()
             && first.state == State::GivenUp
         {
             if first.in_doubt {
                 self.may_miss = true;
             } else {
-                is_broken = true;
+                needs_new_epoch = true;
             }
             self.batches.pop_front();
         }
-        is_broken
+        needs_new_epoch
     }
 
-    /// Begins anew with sequence 0, under an epoch that was never used here. What is in doubt has come
-    /// behind a gap, so it was not written.
+    /// Numbers the queued batches from sequence 0 under `epoch`, which must be new for this
+    /// partition.
     pub(super) fn renumber(&mut self, epoch: i16) {
         self.epoch = epoch;
         self.sequence = 0;
@@ -270,6 +289,7 @@ impl Lane {
         self.has_gap = false;
         for batch in &mut self.batches {
             batch.sequence = self.sequence;
+            // A batch in doubt came after a gap, so it was not written.
             batch.in_doubt = false;
             self.sequence += batch.content.values.len() as i32;
         }

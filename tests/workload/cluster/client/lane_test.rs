@@ -1,4 +1,5 @@
-//! A lane beside a partition that refuses, loses answers and has a limit.
+//! Tests the batch queue against a partition that refuses batches, loses responses and limits their
+//! size.
 
 use std::collections::VecDeque;
 
@@ -7,25 +8,27 @@ use corelog_history::{Action, History, Key, OperationId, Process, Value};
 
 use super::lane::{Content, Fate, Habit, Lane, Outgoing, Said};
 
-/// Takes batches in the order of their sequences.
+/// A model of a partition that accepts one producer's batches only in sequence order.
 #[derive(Default)]
-struct Partition {
+struct Partition/*>ModelPartition*/ {
     epoch: i16,
-    next: i32,
-    /// With the epoch and the sequence of each.
+    next/*>next_sequence*/: i32,
+    /// The producer epoch, the sequence and the value of each written record.
     log: Vec<(i16, i32, Value)>,
 }
 
 impl Partition {
-    fn take(&mut self, batch: &Outgoing, records_max: usize) -> Said {
+    /// Appends a batch, unless it is too large, a duplicate or out of order. Returns the broker's
+    /// response.
+    fn take/*>append*/(&mut self, batch: &Outgoing, records_max: usize) -> Said {
         let epoch = batch.epoch;
         let sequence = batch.sequence;
         let values = &batch.content.values;
         if values.len() > records_max {
             return Said::TooLarge;
         }
-        let known = |(e, s, _): &&(i16, i32, Value)| (*e, *s) == (epoch, sequence);
-        if let Some((_, _, first)) = self.log.iter().find(known) {
+        let is_same_batch = |(record_epoch, record_sequence, _): &&(i16, i32, Value)| (*record_epoch, *record_sequence) == (epoch, sequence);
+        if let Some((_, _, first)) = self.log.iter().find(is_same_batch) {
             assert_eq!(*first, values[0], "another batch with the same sequence");
             return Said::Written;
         }
@@ -36,26 +39,31 @@ impl Partition {
             return Said::Gap;
         }
         let numbered = values.iter().zip(sequence..);
-        self.log.extend(numbered.map(|(v, s)| (epoch, s, *v)));
+        self.log.extend(numbered.map(|(value, record_sequence)| (epoch, record_sequence, *value)));
         self.next += values.len() as i32;
         Said::Written
     }
 }
 
-struct World {
+/// A batch queue that is connected to a model partition.
+struct World/*>QueueFixture*/ {
     random: Random,
     history: History,
-    lane: Lane,
+    lane/*>queue*/: Lane,
     partition: Partition,
-    wire: VecDeque<(OperationId, Said)>,
+    /// The responses that the queue has not received yet, oldest first.
+    wire/*>pending_responses*/: VecDeque<(OperationId, Said)>,
     next_value: u64,
+    /// The largest number of records that the partition accepts in one batch.
     records_max: usize,
     acknowledged: Vec<Value>,
-    given_up: Vec<Value>,
+    /// The values that the queue has reported as certainly not written.
+    given_up/*>abandoned*/: Vec<Value>,
 }
 
 impl World {
-    fn invoke(&mut self, values: &[Value]) -> OperationId {
+    /// Records the start of a send in the history.
+    fn invoke/*>invoke_send*/(&mut self, values: &[Value]) -> OperationId {
         let send = Action::Send {
             key: Key(0),
             values: values.to_vec(),
@@ -64,9 +72,10 @@ impl World {
         self.history.invoke(Monotonic(0), Process(0), send)
     }
 
-    fn write(&mut self) {
+    /// Queues a batch of one to six new values.
+    fn write/*>push_batch*/(&mut self) {
         let count = 1 + self.random.below(6);
-        let values: Vec<Value> = (0..count).map(|at| Value(self.next_value + at)).collect();
+        let values: Vec<Value> = (0..count).map(|index| Value(self.next_value + index)).collect();
         self.next_value += count;
         let operation = self.invoke(&values);
         let content = Content {
@@ -77,33 +86,36 @@ impl World {
         self.lane.push(operation, content);
     }
 
+    /// Sends the next batch, unless five are in flight. One send in ten is refused.
     fn send(&mut self) {
         if self.wire.len() < 5
             && let Some(batch) = self.lane.next()
         {
-            let said = if self.random.chance(100) {
+            let response = if self.random.chance(100) {
                 Said::Refused
             } else {
                 self.partition.take(&batch, self.records_max)
             };
-            self.wire.push_back((batch.operation, said));
+            self.wire.push_back((batch.operation, response));
         }
     }
 
-    fn hear(&mut self) {
-        let breaks = self.random.chance(50);
-        let count = if breaks { self.wire.len() } else { 1 };
-        for (operation, said) in self
+    /// Passes the oldest response to the queue. Occasionally the connection breaks instead, and all
+    /// pending responses are lost.
+    fn hear/*>receive*/(&mut self) {
+        let is_disconnected = self.random.chance(50);
+        let count = if is_disconnected { self.wire.len() } else { 1 };
+        for (operation, response) in self
             .wire
             .drain(..count.min(self.wire.len()))
             .collect::<Vec<_>>()
         {
-            let said = if breaks { Said::Nothing } else { said };
+            let response = if is_disconnected { Said::Nothing } else { response };
             let content = self.lane.content(operation);
-            match self.lane.answered(operation, said) {
+            match self.lane.answered(operation, response) {
                 Fate::Written => self.acknowledged.extend(content.values),
                 Fate::Again => {}
-                Fate::Missed => panic!("nothing is missing: {}", self.lane),
+                Fate::Missed => panic!("unexpected sequence gap: {}", self.lane),
                 Fate::GivenUp { in_doubt } => {
                     if !in_doubt {
                         self.given_up.extend(content.values);
@@ -126,11 +138,11 @@ impl World {
 fn everything_is_written_once_and_in_order() {
     let mut acknowledged = [0; 2];
     for seed in 0..400 {
-        let habit = [Habit::OneByOne, Habit::AllAtOnce][seed as usize % 2];
-        let mut world = World {
+        let retry_style = [Habit::OneByOne, Habit::AllAtOnce][seed as usize % 2];
+        let mut fixture = World {
             random: Random::new(seed),
             history: History::default(),
-            lane: Lane::new(habit, 0),
+            lane: Lane::new(retry_style, 0),
             partition: Partition::default(),
             wire: VecDeque::new(),
             next_value: 0,
@@ -140,33 +152,33 @@ fn everything_is_written_once_and_in_order() {
         };
         let mut epoch = 0;
         let mut step = 0;
-        while step < 600 || !world.lane.is_empty() {
+        while step < 600 || !fixture.lane.is_empty() {
             step += 1;
-            assert!(step < 5_000, "seed {seed} comes to no end");
-            match world.random.below(4) {
-                0 if step < 600 && world.lane.len() < 8 => world.write(),
-                1 => world.hear(),
-                2 if world.lane.is_broken() => {
+            assert!(step < 5_000, "seed {seed} does not finish");
+            match fixture.random.below(4) {
+                0 if step < 600 && fixture.lane.len() < 8 => fixture.write(),
+                1 => fixture.hear(),
+                2 if fixture.lane.is_broken() => {
                     epoch += 1;
-                    world.lane.renumber(epoch);
+                    fixture.lane.renumber(epoch);
                 }
-                _ => world.send(),
+                _ => fixture.send(),
             }
-            if world.random.chance(10) {
-                world.records_max = 1 + world.random.below(5) as usize;
+            if fixture.random.chance(10) {
+                fixture.records_max = 1 + fixture.random.below(5) as usize;
             }
         }
-        let log: Vec<Value> = world.partition.log.iter().map(|(_, _, v)| *v).collect();
+        let log: Vec<Value> = fixture.partition.log.iter().map(|(_, _, value)| *value).collect();
         assert!(
-            log.is_sorted() && log.windows(2).all(|w| w[0] != w[1]),
+            log.is_sorted() && log.windows(2).all(|pair| pair[0] != pair[1]),
             "seed {seed}: {log:?}"
         );
-        let is_there = |value: &Value| log.contains(value);
-        assert!(world.acknowledged.iter().all(is_there), "seed {seed}");
-        assert!(!world.given_up.iter().any(is_there), "seed {seed}");
-        acknowledged[seed as usize % 2] += world.acknowledged.len();
+        let is_in_log = |value: &Value| log.contains(value);
+        assert!(fixture.acknowledged.iter().all(is_in_log), "seed {seed}");
+        assert!(!fixture.given_up.iter().any(is_in_log), "seed {seed}");
+        acknowledged[seed as usize % 2] += fixture.acknowledged.len();
     }
-    // Both habits get on, by dozens for each seed.
+    // Both retry styles make progress, with dozens of records per seed.
     assert!(
         acknowledged.iter().all(|count| *count > 15_000),
         "{acknowledged:?}"

@@ -1,22 +1,23 @@
-//! Clients of the brokers, which behave as real ones do.
+//! Simulated Kafka clients, which behave as real ones do.
 //!
-//! Each is a task on the clients' machine. What it does and sees goes into the history. All requests go over
-//! Kafka's protocol, through the product's listener and handlers. Only a partition's leader is read from some node's memory.
+//! Each client is a task on the clients' host, and records its operations in the history. All
+//! requests use Kafka's protocol, and pass through the product's listener and handlers. Only a
+//! partition's leader is read directly from a node's memory.
 
 mod consumer;
 mod context;
 mod coordinator;
 mod intruder;
-mod lane;
+mod lane/*>batch_queue*/;
 #[cfg(test)]
-mod lane_test;
+mod lane_test/*>batch_queue_test*/;
 mod offsets;
-mod plain;
-mod producer;
+mod plain/*>plain_producer*/;
+mod producer/*>idempotent_producer*/;
 mod sender;
 mod sessions;
-mod sharer;
-mod transactor;
+mod sharer/*>share_consumer*/;
+mod transactor/*>transactional_producer*/;
 mod trimmer;
 
 pub(super) use consumer::{Records, consume, log_start, read_all};

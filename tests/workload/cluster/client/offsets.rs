@@ -1,4 +1,5 @@
-//! Committed offsets of a group: what was acknowledged stays, until another one follows.
+//! Commits a group's offsets, and checks that an acknowledged offset stays until a later commit
+//! replaces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,18 +10,20 @@ use corelog_simkafka::{Connection, ErrorCode, Producer};
 use super::context::Context;
 use super::coordinator::{Coordinator, Subject};
 
-/// Where nothing was committed.
-const NONE: i64 = -1;
+/// The offset that OffsetFetch returns if nothing was committed.
+const NONE/*>NO_OFFSET*/: i64 = -1;
 
-/// A group without members: only one client commits for it.
-pub(super) struct Offsets {
+/// Commits offsets for a group without members, and tracks which offsets the coordinator may
+/// return. No other client commits for that group.
+pub(super) struct Offsets/*>OffsetCommitter*/ {
     pub group: String,
     coordinator: Coordinator,
-    next: i64,
-    /// Which offsets a partition may have: the last that was acknowledged, and later ones of which
-    /// nobody knows.
-    possible: BTreeMap<Key, BTreeSet<i64>>,
-    /// Those of the open transaction.
+    /// The offset of the latest commit.
+    next/*>last_offset*/: i64,
+    /// The offsets that each partition may have: the last acknowledged one, and later ones whose
+    /// outcome is unknown.
+    possible/*>possible_offsets*/: BTreeMap<Key, BTreeSet<i64>>,
+    /// The offsets that were committed in the open transaction.
     pending: BTreeMap<Key, i64>,
 }
 
@@ -36,32 +39,34 @@ impl Offsets {
         }
     }
 
-    fn possible(&mut self, key: Key) -> &mut BTreeSet<i64> {
+    /// Returns the set of offsets that the coordinator may have for a partition.
+    fn possible/*>possible_offsets_mut*/(&mut self, key: Key) -> &mut BTreeSet<i64> {
         let possible = self.possible.entry(key);
         possible.or_insert_with(|| BTreeSet::from([NONE]))
     }
 
-    /// Higher than all before.
+    /// Returns an offset to commit that is higher than all earlier ones.
     fn next_offset(&mut self) -> Offset {
         self.next += 1;
         Offset(self.next)
     }
 
+    /// Tries once to commit a new offset outside of a transaction.
     async fn commit(&mut self, cx: &Context, key: Key) {
         let offset = self.next_offset();
-        let commit = |to: &Connection| to.commit_offset(&self.group, cx.partition(key), offset);
-        if let Some(told) = self.coordinator.ask(commit).await {
-            assert_eq!(told, Ok(()), "an offset is not committed");
+        let commit = |connection: &Connection| connection.commit_offset(&self.group, cx.partition(key), offset);
+        if let Some(result) = self.coordinator.ask(commit).await {
+            assert_eq!(result, Ok(()), "OffsetCommit failed");
             self.possible(key).clear();
         }
         self.possible(key).insert(offset.0);
     }
 
-    /// Commits in the producer's open transaction.
+    /// Commits a new offset in the producer's open transaction.
     ///
     /// # Errors
-    /// The coordinator's final refusal.
-    pub(super) async fn commit_within(
+    /// If the coordinator responds with an error that is not retriable.
+    pub(super) async fn commit_within/*>commit_in_transaction*/(
         &mut self,
         cx: &Context,
         key: Key,
@@ -70,14 +75,14 @@ impl Offsets {
         let offset = self.next_offset();
         let group = &self.group;
         let partition = cx.partition(key);
-        let commit = |to: &Connection| to.commit_offset_within(producer, group, partition, offset);
+        let commit = |connection: &Connection| connection.commit_offset_within(producer, group, partition, offset);
         self.coordinator.insist(commit).await?;
         self.pending.insert(key, offset.0);
         Ok(())
     }
 
-    /// The transaction is over.
-    pub(super) fn ended(&mut self, committed: bool) {
+    /// Applies the pending offsets if the transaction was committed, and discards them otherwise.
+    pub(super) fn ended/*>end_transaction*/(&mut self, committed: bool) {
         for (key, offset) in std::mem::take(&mut self.pending) {
             if committed {
                 *self.possible(key) = BTreeSet::from([offset]);
@@ -85,53 +90,55 @@ impl Offsets {
         }
     }
 
-    /// Looks at every partition, as soon as no transaction has yet to decide.
+    /// Checks the committed offset of every partition, once no open transaction affects it.
     ///
     /// # Panics
-    /// If one has another offset than it may have.
-    pub(super) async fn check(&mut self, cx: &Context, random: &mut Random) {
+    /// If a partition's offset is not among its possible offsets.
+    pub(super) async fn check/*>check_all*/(&mut self, cx: &Context, random: &mut Random) {
         for key in cx.all_keys() {
             self.check_one(cx, key, random).await;
         }
     }
 
-    async fn check_one(&mut self, cx: &Context, key: Key, random: &mut Random) {
-        let found = self.fetch(cx, key, random).await;
+    /// Fetches a partition's committed offset, and asserts that it is among the possible offsets.
+    async fn check_one/*>check_partition*/(&mut self, cx: &Context, key: Key, random: &mut Random) {
+        let committed = self.fetch(cx, key, random).await;
         let possible = self.possible(key).clone();
         assert!(
-            possible.contains(&found),
-            "{}: {found} is committed for {key:?}, which may have {possible:?}",
+            possible.contains(&committed),
+            "{}: {committed} is committed for {key:?}, which may have {possible:?}",
             self.group
         );
-        // Nobody is told what can change back.
-        *self.possible(key) = BTreeSet::from([found]);
+        // An offset that the coordinator has returned must never change back.
+        *self.possible(key) = BTreeSet::from([committed]);
     }
 
-    async fn fetch(&mut self, cx: &Context, key: Key, random: &mut Random) -> i64 {
-        let fetch = |to: &Connection| to.committed_offset(&self.group, cx.partition(key));
+    /// Fetches a partition's committed offset. Retries while a transaction has an offset pending.
+    async fn fetch/*>fetch_committed*/(&mut self, cx: &Context, key: Key, random: &mut Random) -> i64 {
+        let fetch = |connection: &Connection| connection.committed_offset(&self.group, cx.partition(key));
         loop {
             match self.coordinator.insist(fetch).await {
-                Ok(found) => return found.0,
+                Ok(committed) => return committed.0,
                 Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => cx.rest(random).await,
-                Err(code) => panic!("an offset is not told: {code}"),
+                Err(code) => panic!("OffsetFetch failed: {code}"),
             }
         }
     }
 }
 
-/// Commits offsets outside of transactions, and looks at them now and then.
-pub(in crate::cluster) async fn commit(cx: Context, process: Process, mut random: Random) {
-    let mut offsets = Offsets::new(&cx, process, &mut random);
+/// Commits offsets outside of transactions until the run ends, and checks them at random times.
+pub(in crate::cluster) async fn commit/*>commit_offsets*/(cx: Context, process: Process, mut random: Random) {
+    let mut committer = Offsets::new(&cx, process, &mut random);
     while !cx.is_ending() {
         let key = cx.any_key(&mut random);
-        offsets.commit(&cx, key).await;
+        committer.commit(&cx, key).await;
         if random.chance(100) {
-            offsets.check(&cx, &mut random).await;
+            committer.check(&cx, &mut random).await;
         } else if random.chance(500) {
-            // A coordinator that was replaced a moment ago would lack just this one.
-            offsets.check_one(&cx, key, &mut random).await;
+            // A coordinator that was just replaced would lack only this latest commit.
+            committer.check_one(&cx, key, &mut random).await;
         }
         cx.rest(&mut random).await;
     }
-    offsets.check(&cx, &mut random).await;
+    committer.check(&cx, &mut random).await;
 }

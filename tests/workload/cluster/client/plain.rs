@@ -12,7 +12,8 @@ use super::sender::random_shape;
 use super::sessions::Sessions;
 use crate::batch::{Kind, value_batch};
 
-/// Sends requests with batches for some partitions.
+/// Runs a producer without idempotence until the run ends. Each request has batches for some random
+/// partitions.
 pub(in crate::cluster) async fn produce(cx: Context, process: Process, mut random: Random) {
     let mut sessions = Sessions::default();
     while !cx.is_ending() {
@@ -27,19 +28,19 @@ pub(in crate::cluster) async fn produce(cx: Context, process: Process, mut rando
             within: None,
             batches: Vec::new(),
         };
-        let first = cx.any_key(&mut random);
-        let node = cx.pick(first, &mut random);
-        let others = cx.all_keys().into_iter();
-        let keys = others.filter(|key| *key == first || random.chance(200));
+        let first_key = cx.any_key(&mut random);
+        let node = cx.pick(first_key, &mut random);
+        let all_keys = cx.all_keys().into_iter();
+        let keys = all_keys.filter(|key| *key == first_key || random.chance(200));
         for key in keys.collect::<Vec<_>>() {
-            let (count, padding) = random_shape(&mut random);
+            let (count, padding_bytes) = random_shape(&mut random);
             let values = cx.values(count);
-            let kind = Kind {
+            let options = Kind {
                 producer: ProducerState::NONE,
                 is_transactional: false,
                 has_keys: cx.is_compacted(key),
             };
-            let batch = value_batch(&values, &kind, cx.rt.wall(), padding);
+            let batch = value_batch(&values, &options, cx.rt.wall(), padding_bytes);
             request.batches.push((cx.partition(key), batch.freeze()));
             let send = Action::Send {
                 key,
@@ -48,10 +49,10 @@ pub(in crate::cluster) async fn produce(cx: Context, process: Process, mut rando
             };
             operations.push(cx.invoke(process, send));
         }
-        match sessions.ask(&cx, &node, |to| to.produce(&request)).await {
-            Some(answer) => {
-                for (operation, told) in operations.into_iter().zip(answer.told) {
-                    cx.complete_at(answer.at, operation, outcome(told));
+        match sessions.ask(&cx, &node, |connection| connection.produce(&request)).await {
+            Some(response) => {
+                for (operation, result) in operations.into_iter().zip(response.told) {
+                    cx.complete_at(response.at, operation, outcome(result));
                 }
             }
             None => {
@@ -68,8 +69,10 @@ pub(in crate::cluster) async fn produce(cx: Context, process: Process, mut rando
     }
 }
 
-fn outcome(told: Result<Offset, Refusal>) -> Outcome {
-    match told.map_err(|refusal| refusal.code) {
+/// Converts a partition's produce result into an outcome for the history. Panics on an unexpected
+/// error.
+fn outcome/*>send_outcome*/(result: Result<Offset, Refusal>) -> Outcome {
+    match result.map_err(|refusal| refusal.code) {
         Ok(base) => Outcome::Sent { base: base.0 },
         // Refused before anything was appended.
         Err(
@@ -79,7 +82,7 @@ fn outcome(told: Result<Offset, Refusal>) -> Outcome {
             | ErrorCode::UNKNOWN_TOPIC_ID,
         ) => Outcome::Failed,
         Err(code) => {
-            assert!(code.is_retriable(), "a plain producer is told: {code}");
+            assert!(code.is_retriable(), "a plain producer got an unexpected error: {code}");
             Outcome::Unknown
         }
     }

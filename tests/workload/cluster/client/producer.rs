@@ -8,7 +8,8 @@ use super::context::Context;
 use super::sender::Sender;
 use super::sessions::Sessions;
 
-/// Writes until the cluster is healed; then every batch must get its answer.
+/// Runs an idempotent producer until the faults are healed, and then until every queued batch has
+/// an outcome.
 pub(in crate::cluster) async fn produce_idempotently(
     cx: Context,
     process: Process,
@@ -32,12 +33,12 @@ pub(in crate::cluster) async fn produce_idempotently(
     }
 }
 
-/// An id that nobody else has; None if the cluster is healed before anybody has given one.
-async fn producer_id(cx: &Context, random: &mut Random) -> Option<ProducerId> {
+/// Requests a new producer id until a node grants one. Returns `None` if the run ends first.
+async fn producer_id/*>init_producer_id*/(cx: &Context, random: &mut Random) -> Option<ProducerId> {
     let mut sessions = Sessions::default();
     while !cx.is_ending() {
-        let asked = sessions.ask_any(cx, random, Connection::init_producer_id);
-        if let Some(id) = asked.await {
+        let response = sessions.ask_any(cx, random, Connection::init_producer_id);
+        if let Some(id) = response.await {
             return Some(id);
         }
         cx.rest(random).await;

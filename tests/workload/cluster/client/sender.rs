@@ -1,5 +1,5 @@
-//! What producers that number their batches have in common: several requests on their way, and what
-//! was refused goes out again.
+//! The send loop that idempotent and transactional producers share. It keeps several requests in
+//! flight, and retries refused batches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,57 +15,61 @@ use super::lane::{Content, Fate, Habit, Lane, Said};
 use super::sessions::Sessions;
 use crate::batch::{Kind, value_batch};
 
-/// Requests on their way over one connection.
+/// The maximum number of a producer's requests in flight.
 const IN_FLIGHT_MAX: usize = 5;
-/// Batches that wait for one partition.
-const WAITING_MAX: usize = 8;
+/// The number of queued batches at which a partition's queue takes no new ones.
+const WAITING_MAX/*>QUEUED_BATCHES_MAX*/: usize = 8;
 
-/// A request on its way: its batches in their order.
-struct Flight {
-    to: NodeId,
+/// A produce request whose response is outstanding.
+struct Flight/*>InFlightRequest*/ {
+    to/*>node*/: NodeId,
+    /// The partition and the history's operation of each batch, in request order.
     batches: Vec<(Key, OperationId)>,
-    answer: Call<Vec<Result<Offset, Refusal>>>,
+    answer/*>response*/: Call<Vec<Result<Offset, Refusal>>>,
 }
 
-pub(super) struct Sender {
+/// Queues, sends and retries the batches of an idempotent or transactional producer.
+pub(super) struct Sender/*>BatchSender*/ {
     pub cx: Context,
+    /// The producer's identity in the history.
     pub process: Process,
     pub random: Random,
     pub id: ProducerId,
-    /// The highest that it has used.
+    /// The highest producer epoch used so far.
     pub epoch: i16,
-    /// The transaction that it writes in, if it uses them.
-    pub within: Option<(Transaction, Transactional)>,
-    /// The transaction can only be aborted.
-    pub is_doomed: bool,
-    lanes: BTreeMap<Key, Lane>,
+    /// The open transaction, if there is one.
+    pub within/*>transaction*/: Option<(Transaction, Transactional)>,
+    /// Whether the transaction can only be aborted. Nothing is sent while this is set.
+    pub is_doomed/*>must_abort*/: bool,
+    lanes/*>queues*/: BTreeMap<Key, Lane>,
     sessions: Sessions,
-    /// The oldest first.
-    flights: VecDeque<Flight>,
+    /// The outstanding requests, oldest first.
+    flights/*>in_flight*/: VecDeque<Flight>,
 }
 
-/// How many records a batch has, and how large each is beside its value.
-pub(super) fn random_shape(random: &mut Random) -> (u64, usize) {
-    let (count, padding) = match random.below(100) {
+/// Draws a batch's record count, and the bytes of padding per record.
+pub(super) fn random_shape/*>random_batch_shape*/(random: &mut Random) -> (u64, usize) {
+    let (count, padding_bytes) = match random.below(100) {
         0 => (1 + random.below(3), 500_000),
         1..=5 => (1 + random.below(60), 3_000),
         6..=25 => (1 + random.below(20), 600),
         _ => (1 + random.below(3), 600),
     };
-    (count, random.below(padding) as usize)
+    (count, random.below(padding_bytes) as usize)
 }
 
 impl Sender {
     pub(super) fn new(cx: Context, process: Process, mut random: Random, id: ProducerId) -> Self {
+        // The checker then requires this producer's records to be written in order.
         cx.history.with(|history| history.order(process));
-        let habit = if random.chance(600) {
+        let retry_style = if random.chance(600) {
             Habit::OneByOne
         } else {
             Habit::AllAtOnce
         };
         let keys = cx.all_keys().into_iter();
         Self {
-            lanes: keys.map(|key| (key, Lane::new(habit, 0))).collect(),
+            lanes: keys.map(|key| (key, Lane::new(retry_style, 0))).collect(),
             cx,
             process,
             random,
@@ -78,68 +82,72 @@ impl Sender {
         }
     }
 
-    /// Nothing waits for an answer.
+    /// Returns whether no batch is queued or in flight.
     pub(super) fn is_done(&self) -> bool {
         self.lanes.values().all(Lane::is_empty)
     }
 
-    /// A new batch for a partition.
-    pub(super) fn write(&mut self, key: Key) {
-        let lane = self.lanes.get_mut(&key).expect("one for each partition");
-        if lane.len() >= WAITING_MAX {
+    /// Queues a new random batch for a partition, unless its queue is full.
+    pub(super) fn write/*>enqueue_batch*/(&mut self, key: Key) {
+        let queue = self.lanes.get_mut(&key).expect("one queue per partition");
+        if queue.len() >= WAITING_MAX {
             return;
         }
-        let (count, padding) = random_shape(&mut self.random);
+        let (count, padding_bytes) = random_shape(&mut self.random);
         let content = Content {
             values: self.cx.values(count),
-            padding,
+            padding: padding_bytes,
             time: self.cx.rt.wall(),
         };
         let operation = self.invoke(key, &content.values);
-        let lane = self.lanes.get_mut(&key).expect("one for each partition");
-        lane.push(operation, content);
+        let queue = self.lanes.get_mut(&key).expect("one queue per partition");
+        queue.push(operation, content);
     }
 
-    fn invoke(&self, key: Key, values: &[Value]) -> OperationId {
+    /// Records the start of a send in the history.
+    fn invoke/*>invoke_send*/(&self, key: Key, values: &[Value]) -> OperationId {
         let send = Action::Send {
             key,
             values: values.to_vec(),
-            within: self.within.as_ref().map(|within| within.0),
+            within: self.within.as_ref().map(|transaction| transaction.0),
         };
         self.cx.invoke(self.process, send)
     }
 
-    /// Sends what may go, and hears one answer, or rests if there is nothing to hear.
-    pub(super) async fn turn(&mut self) {
+    /// Sends as many requests as are allowed, and then handles the oldest response. Pauses if
+    /// nothing is in flight.
+    pub(super) async fn turn/*>send_and_receive*/(&mut self) {
         if self.within.is_none() {
             self.mend_lanes();
         }
         while !self.is_doomed && self.flights.len() < IN_FLIGHT_MAX && self.send().await {}
         match self.flights.pop_front() {
-            Some(flight) => self.hear(flight).await,
+            Some(request) => self.hear(request).await,
             None => self.cx.rest(&mut self.random).await,
         }
     }
 
-    /// Partitions whose sequence is broken go on under a new epoch.
-    fn mend_lanes(&mut self) {
-        for lane in self.lanes.values_mut() {
-            if lane.is_broken() {
+    /// Renumbers each queue that has a sequence gap under a new producer epoch.
+    fn mend_lanes/*>bump_epoch_after_gaps*/(&mut self) {
+        for queue in self.lanes.values_mut() {
+            if queue.is_broken() {
                 self.epoch += 1;
-                lane.renumber(self.epoch);
+                queue.renumber(self.epoch);
             }
         }
     }
 
-    /// Goes on under this id and epoch, which nobody has used.
-    pub(super) fn begin(&mut self, id: ProducerId, epoch: i16) {
-        (self.id, self.epoch) = (id, epoch);
-        let lanes = self.lanes.values_mut();
-        lanes.for_each(|lane| lane.renumber(epoch));
+    /// Continues under an unused pair of producer id and epoch, with all sequences starting at 0.
+    pub(super) fn begin/*>start_epoch*/(&mut self, id: ProducerId, epoch: i16) {
+                self.id = id;
+                self.epoch = epoch;
+        let queues = self.lanes.values_mut();
+        queues.for_each(|queue| queue.renumber(epoch));
     }
 
-    /// Waits for what is on its way, and forgets what is not written.
-    pub(super) async fn give_up(&mut self) {
+    /// Waits for the requests in flight, and then drops all unacknowledged batches.
+    pub(super) async fn give_up/*>abandon_batches*/(&mut self) {
+        // This keeps the loop below from sending more requests.
         self.is_doomed = true;
         while !self.flights.is_empty() {
             self.turn().await;
@@ -155,9 +163,10 @@ impl Sender {
         self.is_doomed = false;
     }
 
-    /// Sends a request with the next batches of some partitions of one node. False if none may go.
-    async fn send(&mut self) -> bool {
-        let mut to = None;
+    /// Sends one request with the next batches of some partitions of one node. Returns `false` if
+    /// no batch is ready or the connection fails.
+    async fn send/*>send_request*/(&mut self) -> bool {
+        let mut target = None;
         let mut request = Produce {
             acks: if self.random.chance(500) {
                 Acks::Leader
@@ -165,7 +174,7 @@ impl Sender {
                 Acks::All
             },
             timeout: Duration::from_secs(1 + self.random.below(4)),
-            within: self.within.as_ref().map(|within| within.1.clone()),
+            within: self.within.as_ref().map(|transaction| transaction.1.clone()),
             batches: Vec::new(),
         };
         let mut batches = Vec::new();
@@ -174,12 +183,12 @@ impl Sender {
         keys.rotate_left(first);
         for key in keys {
             let node = self.cx.pick(key, &mut self.random);
-            if to.is_some_and(|to| to != node.id) {
+            if target.is_some_and(|target| target != node.id) {
                 continue;
             }
-            let lane = self.lanes.get_mut(&key).expect("one for each partition");
-            let Some(next) = lane.next() else { continue };
-            let kind = Kind {
+            let queue = self.lanes.get_mut(&key).expect("one queue per partition");
+            let Some(next) = queue.next() else { continue };
+            let options = Kind {
                 producer: ProducerState {
                     id: self.id,
                     epoch: ProducerEpoch(next.epoch),
@@ -190,81 +199,85 @@ impl Sender {
             };
             let Content {
                 values,
-                padding,
+                padding: padding_bytes,
                 time,
             } = next.content;
-            let batch = value_batch(&values, &kind, time, padding);
+            let batch = value_batch(&values, &options, time, padding_bytes);
             request
                 .batches
                 .push((self.cx.partition(key), batch.freeze()));
             batches.push((key, next.operation));
-            to = Some(node.id);
+            target = Some(node.id);
             if self.random.chance(300) {
                 break;
             }
         }
-        let Some(to) = to else { return false };
-        if !self.sessions.is_up(to) {
-            self.disconnect(to);
+        let Some(target) = target else { return false };
+        if !self.sessions.is_up(target) {
+            self.disconnect(target);
         }
-        let node = &self.cx.nodes[to.0 as usize];
+        let node = &self.cx.nodes[target.0 as usize];
         let Some(session) = self.sessions.open(&self.cx, node).await else {
             for (key, operation) in batches {
                 self.answered(key, operation, Said::Refused);
             }
             return false;
         };
-        let answer = session.send(|to| to.produce(&request));
+        let response = session.send(|connection| connection.produce(&request));
         self.flights.push_back(Flight {
-            to,
+            to: target,
             batches,
-            answer,
+            answer: response,
         });
         true
     }
 
-    /// Nobody answers what is on its way there.
+    /// Closes the connection to `node`. The batches in flight on it are then in doubt.
     fn disconnect(&mut self, node: NodeId) {
         self.sessions.close(node);
-        let flights = std::mem::take(&mut self.flights);
-        let (lost, kept) = flights.into_iter().partition(|flight| flight.to == node);
+        let in_flight = std::mem::take(&mut self.flights);
+        let (lost, kept) = in_flight.into_iter().partition(|request| request.to == node);
         self.flights = kept;
         let lost: VecDeque<Flight> = lost;
-        for (key, operation) in lost.into_iter().flat_map(|flight| flight.batches) {
+        for (key, operation) in lost.into_iter().flat_map(|request| request.batches) {
             self.answered(key, operation, Said::Nothing);
         }
     }
 
-    async fn hear(&mut self, flight: Flight) {
-        let answer = timeout(&self.cx.rt, PATIENCE, flight.answer).await;
-        // Now and then a connection breaks.
-        let answers = answer.ok().flatten().filter(|_| !self.random.chance(20));
-        let Some(answers) = answers else {
-            for (key, operation) in flight.batches {
+    /// Waits for the response to `request`, and applies it to the request's batches. Pauses after a
+    /// refusal or a lost response.
+    async fn hear/*>receive_response*/(&mut self, request: Flight) {
+        let received = timeout(&self.cx.rt, PATIENCE, request.answer).await;
+        // Drop an occasional response, as if the connection had broken.
+        let response = received.ok().flatten().filter(|_| !self.random.chance(20));
+        let Some(response) = response else {
+            for (key, operation) in request.batches {
                 self.answered(key, operation, Said::Nothing);
             }
-            self.disconnect(flight.to);
+            self.disconnect(request.to);
             return self.cx.rest(&mut self.random).await;
         };
         let mut is_refused = false;
-        for ((key, operation), answer) in flight.batches.into_iter().zip(answers.told) {
-            let said = match answer {
+        for ((key, operation), result) in request.batches.into_iter().zip(response.told) {
+            let batch_response = match result {
                 Ok(base) => {
                     let sent = Outcome::Sent { base: base.0 };
-                    self.cx.complete_at(answers.at, operation, sent);
+                    self.cx.complete_at(response.at, operation, sent);
                     Said::Written
                 }
                 Err(refusal) => self.refused(operation, refusal.code),
             };
-            is_refused |= matches!(said, Said::Refused | Said::Gap);
-            self.answered(key, operation, said);
+            is_refused |= matches!(batch_response, Said::Refused | Said::Gap);
+            self.answered(key, operation, batch_response);
         }
         if is_refused {
             self.cx.rest(&mut self.random).await;
         }
     }
 
-    fn refused(&mut self, operation: OperationId, code: ErrorCode) -> Said {
+    /// Classifies a batch's error code. Also records a duplicate as written, and notes if the
+    /// transaction must abort. Panics on an unexpected error.
+    fn refused/*>handle_error*/(&mut self, operation: OperationId, code: ErrorCode) -> Said {
         match code {
             ErrorCode::MESSAGE_TOO_LARGE => Said::TooLarge,
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => Said::Gap,
@@ -272,20 +285,20 @@ impl Sender {
                 self.cx.complete(operation, Outcome::Written);
                 Said::Written
             }
-            // The first is also what a coordinator says that can't verify a transaction now.
+            // NOT_ENOUGH_REPLICAS also means that the coordinator can't verify the transaction now.
             ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::CONCURRENT_TRANSACTIONS => Said::Refused,
-            // One of several nodes may not have heard of the topic yet.
+            // In a cluster, a node may not have received the topic's metadata yet.
             ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 if self.cx.nodes.len() > 1 =>
             {
                 Said::Refused
             }
-            // It may be written all the same, or still be.
+            // The batch may have been written despite the error, or may still be written.
             ErrorCode::REQUEST_TIMED_OUT
             | ErrorCode::KAFKA_STORAGE_ERROR
             | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
             | ErrorCode::NOT_LEADER_OR_FOLLOWER => Said::Nothing,
-            // The coordinator has ended the transaction by time.
+            // The coordinator has aborted the transaction after its timeout.
             ErrorCode::INVALID_PRODUCER_EPOCH
             | ErrorCode::INVALID_TXN_STATE
             | ErrorCode::TRANSACTION_ABORTABLE
@@ -294,18 +307,19 @@ impl Sender {
                 self.is_doomed = true;
                 Said::Refused
             }
-            other => panic!("a producer that keeps the rules is told: {other}"),
+            other => panic!("an idempotent producer got an unexpected error: {other}"),
         }
     }
 
-    fn answered(&mut self, key: Key, operation: OperationId, said: Said) {
-        let lane = self.lanes.get_mut(&key).expect("one for each partition");
-        match lane.answered(operation, said) {
+    /// Passes a batch's response to its queue, and acts on the outcome.
+    fn answered/*>handle_batch_response*/(&mut self, key: Key, operation: OperationId, batch_response: Said) {
+        let queue = self.lanes.get_mut(&key).expect("one queue per partition");
+        match queue.answered(operation, batch_response) {
             Fate::Written | Fate::Again => {}
             Fate::Missed => {
-                // Only another epoch mends it, and that needs another transaction.
+                // Only a new epoch closes the gap, and a new epoch needs a new transaction.
                 self.is_doomed |= self.within.is_some();
-                let sequences = lane.to_string();
+                let sequences = queue.to_string();
                 self.cx.check_doubt(key, &sequences);
             }
             Fate::GivenUp { in_doubt } => {
@@ -321,13 +335,13 @@ impl Sender {
         }
     }
 
-    /// In two, or in single records.
-    fn split(&mut self, key: Key, operation: OperationId) {
+    /// Splits a batch that is too large into two halves, or sometimes into single records.
+    fn split/*>split_batch*/(&mut self, key: Key, operation: OperationId) {
         self.cx.complete(operation, Outcome::Split);
         let content = self.lanes[&key].content(operation);
         let half = content.values.len().div_ceil(2);
-        let most = if self.random.chance(300) { 1 } else { half };
-        let parts = content.values.chunks(most).map(|values| {
+        let records_max = if self.random.chance(300) { 1 } else { half };
+        let parts = content.values.chunks(records_max).map(|values| {
             let content = Content {
                 values: values.to_vec(),
                 ..content
@@ -335,7 +349,7 @@ impl Sender {
             (self.invoke(key, values), content)
         });
         let parts = parts.collect();
-        let lane = self.lanes.get_mut(&key).expect("one for each partition");
-        lane.split(operation, parts);
+        let queue = self.lanes.get_mut(&key).expect("one queue per partition");
+        queue.split(operation, parts);
     }
 }

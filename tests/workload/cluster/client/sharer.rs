@@ -1,4 +1,6 @@
-//! Members of a share group: each record goes to one of them, and to no other once it is done with.
+//! Members of a share group.
+//!
+//! Property: each record is delivered to a member, and never again after it was accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -13,13 +15,15 @@ use super::coordinator::{Coordinator, Subject};
 use super::sessions::Sessions;
 use crate::cluster::node::Node;
 
+/// The id of the share group.
 const GROUP: &str = "sharers";
 
-/// What the group's members know together, by partition.
+/// The records that the members of the share group have received and accepted.
 #[derive(Default)]
-pub(in crate::cluster) struct Deliveries {
+pub(in crate::cluster) struct Deliveries/*>ShareDeliveries*/ {
+    /// The offsets that were delivered at least once, by partition.
     delivered: BTreeMap<Key, BTreeSet<i64>>,
-    /// When the broker has confirmed that each of these is done with.
+    /// The time at which the broker confirmed each accepted record, by partition and offset.
     accepted: BTreeMap<(Key, i64), Monotonic>,
 }
 
@@ -29,26 +33,32 @@ impl Deliveries {
         delivered.is_some_and(|delivered| delivered.contains(&offset))
     }
 
-    /// The answer to a fetch may be on its way for longer than its locks last. So only what was accepted before the fetch was
-    /// `sent` must not be in it.
-    fn deliver(&mut self, key: Key, acquired: &[RangeInclusive<i64>], sent: Monotonic) {
+    /// Records the offsets that a fetch has acquired. Asserts that none was accepted before the
+    /// fetch was sent.
+    ///
+    /// The time of the response can't be used, because a response may be in transit for longer than
+    /// its locks last.
+    fn deliver/*>record_delivery*/(&mut self, key: Key, acquired: &[RangeInclusive<i64>], sent_at: Monotonic) {
         for offset in acquired.iter().cloned().flatten() {
             let accepted = self.accepted.get(&(key, offset));
-            let is_open = accepted.is_none_or(|at| *at > sent);
-            assert!(is_open, "{key:?}: {offset} is done with, and comes again");
+            let is_deliverable = accepted.is_none_or(|accepted_at| *accepted_at > sent_at);
+            assert!(is_deliverable, "{key:?}: {offset} was accepted, and is delivered again");
             self.delivered.entry(key).or_default().insert(offset);
         }
     }
 
-    fn accept(&mut self, key: Key, acquired: &[RangeInclusive<i64>], at: Monotonic) {
+    /// Records that the broker has confirmed these offsets as accepted. Asserts that none was
+    /// accepted before.
+    fn accept/*>record_acceptance*/(&mut self, key: Key, acquired: &[RangeInclusive<i64>], accepted_at: Monotonic) {
         for offset in acquired.iter().cloned().flatten() {
-            let before = self.accepted.insert((key, offset), at);
-            assert_eq!(before, None, "{key:?}: {offset} is accepted twice");
+            let previous = self.accepted.insert((key, offset), accepted_at);
+            assert_eq!(previous, None, "{key:?}: {offset} is accepted twice");
         }
     }
 }
 
-struct Sharer {
+/// One member of the share group.
+struct Sharer/*>ShareConsumer*/ {
     cx: Context,
     member: ShareMember,
     coordinator: Coordinator,
@@ -57,15 +67,16 @@ struct Sharer {
     deliveries: Shared<Deliveries>,
 }
 
-/// Takes records and accepts most of them; goes on until nothing is left.
-pub(in crate::cluster) async fn share(
+/// Runs a member of the share group, which accepts most of the records that it acquires. Returns
+/// when the producers have finished and no record is left.
+pub(in crate::cluster) async fn share/*>run_share_consumer*/(
     cx: Context,
     process: Process,
     deliveries: Shared<Deliveries>,
     mut random: Random,
 ) {
     let mut sessions = Sessions::default();
-    let configure = |to: &Connection| to.share_from_earliest(GROUP);
+    let configure = |connection: &Connection| connection.share_from_earliest(GROUP);
     while sessions
         .ask_any(&cx, &mut random, configure)
         .await
@@ -73,7 +84,7 @@ pub(in crate::cluster) async fn share(
     {
         cx.rest(&mut random).await;
     }
-    let mut sharer = Sharer {
+    let mut consumer = Sharer {
         cx: cx.clone(),
         member: ShareMember {
             group: GROUP,
@@ -90,21 +101,22 @@ pub(in crate::cluster) async fn share(
         .filter(|key| cx.keeps(*key))
         .collect();
     while !cx.is_written() {
-        let key = keys[sharer.random.below(keys.len() as u64) as usize];
-        sharer.poll(key).await;
-        for _ in 0..sharer.random.below(6) {
-            cx.rest(&mut sharer.random).await;
+        let key = keys[consumer.random.below(keys.len() as u64) as usize];
+        consumer.poll(key).await;
+        for _ in 0..consumer.random.below(6) {
+            cx.rest(&mut consumer.random).await;
         }
     }
     for key in keys {
-        while sharer.poll(key).await || !sharer.is_through(key).await {
-            cx.rest(&mut sharer.random).await;
+        while consumer.poll(key).await || !consumer.is_through(key).await {
+            cx.rest(&mut consumer.random).await;
         }
     }
 }
 
 impl Sharer {
-    /// Fetches once. False if the member gets no records.
+    /// Fetches from a partition once, and decides how to acknowledge the records. Returns `false`
+    /// if it acquired none.
     async fn poll(&mut self, key: Key) -> bool {
         let cx = &self.cx;
         let random = &mut self.random;
@@ -115,49 +127,50 @@ impl Sharer {
             splits_batches: random.chance(500),
         };
         let node = cx.pick(key, random);
-        let sent = cx.rt.now();
-        let fetch = |to: &Connection| to.share_fetch(&self.member, &fetch);
-        let answer = self.sessions.ask(cx, &node, fetch).await;
-        let acquired = answer.and_then(|answer| unless_refused(cx, answer.told));
+        let sent_at = cx.rt.now();
+        let fetch = |connection: &Connection| connection.share_fetch(&self.member, &fetch);
+        let response = self.sessions.ask(cx, &node, fetch).await;
+        let acquired = response.and_then(|response| unless_refused(cx, response.told));
         let Some(acquired) = acquired.filter(|acquired| !acquired.is_empty()) else {
             return false;
         };
         self.deliveries
-            .with(|all| all.deliver(key, &acquired, sent));
+            .with(|deliveries| deliveries.deliver(key, &acquired, sent_at));
         self.acknowledge(&node, key, &acquired).await;
         true
     }
 
-    /// Accepts what came, gives it back, hangs up, or lets the locks expire.
+    /// Accepts the acquired records, releases them, disconnects, or lets their locks expire. Always
+    /// accepts once the producers have finished.
     async fn acknowledge(&mut self, node: &Node, key: Key, acquired: &[RangeInclusive<i64>]) {
-        let verdict = match self.random.below(100) {
+        let acknowledgement = match self.random.below(100) {
             _ if self.cx.is_written() => Acknowledgement::Accept,
             0..5 => return,
             5..7 => return self.sessions.close(node.id),
             7..26 => Acknowledgement::Release,
             _ => Acknowledgement::Accept,
         };
-        let asked = self.sessions.ask(&self.cx, node, |to| {
-            to.share_acknowledge(&self.member, self.cx.partition(key), acquired, verdict)
+        let call = self.sessions.ask(&self.cx, node, |connection| {
+            connection.share_acknowledge(&self.member, self.cx.partition(key), acquired, acknowledgement)
         });
-        if let Some(answer) = asked.await
-            && answer.told.is_ok()
-            && verdict == Acknowledgement::Accept
+        if let Some(response) = call.await
+            && response.told.is_ok()
+            && acknowledgement == Acknowledgement::Accept
         {
             self.deliveries
-                .with(|all| all.accept(key, acquired, answer.at));
+                .with(|deliveries| deliveries.accept(key, acquired, response.at));
         }
     }
 
-    /// Whether every record was delivered, and is done with or given up.
-    async fn is_through(&mut self, key: Key) -> bool {
+    /// Returns whether the share group's start offset has reached the partition's high watermark.
+    async fn is_through/*>is_fully_consumed*/(&mut self, key: Key) -> bool {
         let cx = &self.cx;
         let partition = self.cx.partition(key);
-        let describe = |to: &Connection| to.share_start(GROUP, partition);
+        let describe = |connection: &Connection| connection.share_start(GROUP, partition);
         let start = self.coordinator.insist(describe).await;
-        // Fetches need no assignment, but only a group that somebody has joined can be described.
+        // Fetches need no assignment, but a group can only be described after a member has joined.
         if start == Err(ErrorCode::GROUP_ID_NOT_FOUND) {
-            let join = |to: &Connection| to.join_share_group(&self.member, partition.name);
+            let join = |connection: &Connection| connection.join_share_group(&self.member, partition.name);
             assert_eq!(self.coordinator.insist(join).await, Ok(()));
             return false;
         }
@@ -167,21 +180,22 @@ impl Sharer {
         let node = cx.pick(key, &mut self.random);
         let end = self
             .sessions
-            .ask(cx, &node, |to| to.high_watermark(partition));
+            .ask(cx, &node, |connection| connection.high_watermark(partition));
         end.await.is_some_and(|end| end.told == Ok(start))
     }
 }
 
-/// None if the coordinator or the partition's leader is to be asked again.
-fn unless_refused<T>(cx: &Context, told: Result<T, ErrorCode>) -> Option<T> {
-    match told {
-        Ok(told) => Some(told),
+/// Returns the value of `result`, or `None` if the request should be retried. Panics on an
+/// unexpected error.
+fn unless_refused/*>ok_or_retry*/<T>(cx: &Context, result: Result<T, ErrorCode>) -> Option<T> {
+    match result {
+                Ok(value) => Some(value),
         Err(
             ErrorCode::NOT_LEADER_OR_FOLLOWER
             | ErrorCode::OFFSET_NOT_AVAILABLE
             | ErrorCode::REQUEST_TIMED_OUT,
         ) => None,
         Err(code) if cx.is_passing(code) => None,
-        Err(code) => panic!("no records are shared: {code}"),
+        Err(code) => panic!("a share consumer got an unexpected error: {code}"),
     }
 }

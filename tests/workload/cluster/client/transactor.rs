@@ -1,4 +1,5 @@
-//! A producer that writes in transactions, of the older protocol or with an epoch for each.
+//! A transactional producer. It uses either the older protocol or that of KIP-890, with one epoch
+//! per transaction.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,8 +13,9 @@ use super::coordinator::{Coordinator, Subject};
 use super::offsets::Offsets;
 use super::sender::Sender;
 
-/// Until the cluster is healed. What is open then is ended, or left to its time-out.
-pub(in crate::cluster) async fn transact(cx: Context, process: Process, mut random: Random) {
+/// Runs a transactional producer until the faults are healed. The last transaction is ended, or
+/// left to time out.
+pub(in crate::cluster) async fn transact/*>produce_transactionally*/(cx: Context, process: Process, mut random: Random) {
     let id = format!("transactor {}", process.0);
     let mut transactor = Transactor {
         offsets: Offsets::new(&cx, process, &mut random),
@@ -38,12 +40,15 @@ pub(in crate::cluster) async fn transact(cx: Context, process: Process, mut rand
     offsets.check(&sender.cx, &mut sender.random).await;
 }
 
-struct Transactor {
+/// A producer that writes records and offsets in transactions, and commits, aborts or abandons them
+/// at random.
+struct Transactor/*>TransactionalProducer*/ {
     sender: Sender,
-    /// Of a group whose offsets it commits with what it writes.
+    /// Commits a group's offsets as part of the transactions.
     offsets: Offsets,
     coordinator: Coordinator,
-    within: Transactional,
+    /// The transactional id and the choice of protocol.
+    within/*>config*/: Transactional,
 }
 
 impl Transactor {
@@ -51,14 +56,15 @@ impl Transactor {
         self.sender.cx.clone()
     }
 
-    /// For about as long as a few requests take.
-    async fn rest(&mut self) {
+    /// Sleeps for about as long as a few requests take.
+    async fn rest/*>random_pause*/(&mut self) {
         for _ in 0..self.sender.random.below(8) {
             self.sender.cx.rest(&mut self.sender.random).await;
         }
     }
 
-    fn producer(&self) -> Producer {
+    /// Returns the transactional id with the current producer id and epoch.
+    fn producer/*>session*/(&self) -> Producer {
         Producer {
             within: self.within.clone(),
             id: self.sender.id,
@@ -66,58 +72,60 @@ impl Transactor {
         }
     }
 
-    /// Takes the transactional id over from whoever had it: itself, before it gave up. None once there
-    /// is to be no other transaction.
-    async fn init(&mut self) -> Option<Producer> {
+    /// Sends InitProducerId until it succeeds, which fences this producer's earlier session.
+    /// Returns `None` once the run is ending.
+    async fn init/*>init_transactions*/(&mut self) -> Option<Producer> {
         let cx = self.cx();
         while !cx.is_ending() {
             let timeout = Duration::from_millis(1_000 + self.sender.random.below(9_000));
-            let init = |to: &Connection| to.init_transactions(&self.within, timeout);
-            if let Some(told) = self.coordinator.ask(init).await {
-                return Some(told.expect("a producer gets its transactional id"));
+            let init = |connection: &Connection| connection.init_transactions(&self.within, timeout);
+            if let Some(result) = self.coordinator.ask(init).await {
+                return Some(result.expect("a producer gets its transactional id"));
             }
             cx.rest(&mut self.sender.random).await;
         }
         None
     }
 
-    /// One transaction. False if the producer has to begin anew.
-    async fn transaction(&mut self) -> bool {
+    /// Runs one transaction. Returns `false` if the producer must initialize again, or the run is
+    /// ending.
+    async fn transaction/*>run_transaction*/(&mut self) -> bool {
         let cx = self.cx();
         if cx.is_ending() {
             return false;
         }
         let transaction = cx.next_transaction();
         self.sender.within = Some((transaction, self.within.clone()));
-        let goes_well = self.write().await;
+        let may_commit = self.write().await;
         if self.sender.random.chance(80) {
-            // It has crashed, or hangs.
+            // Act as a producer that crashes or hangs: leave the transaction open.
             self.sender.give_up().await;
             self.offsets.ended(false);
             self.rest().await;
             self.rest().await;
             return false;
         }
-        let committed = goes_well && self.sender.random.chance(700);
+        let committed = may_commit && self.sender.random.chance(700);
         if !committed {
             self.sender.give_up().await;
         }
-        let next = self.end(transaction, committed).await;
-        self.offsets.ended(committed && next.is_some());
+        let next_session = self.end(transaction, committed).await;
+        self.offsets.ended(committed && next_session.is_some());
         self.sender.within = None;
-        match next {
-            // What was given up has left gaps in the sequences.
+        match next_session {
+            // An abort may have dropped batches and left sequence gaps, which need a new epoch.
             Some(_) if !self.within.has_epochs => committed,
-            Some(next) => {
-                self.sender.begin(next.id, next.epoch.0);
+            Some(next_session) => {
+                self.sender.begin(next_session.id, next_session.epoch.0);
                 true
             }
             None => false,
         }
     }
 
-    /// Writes to some partitions, and waits until everything is there. False if that cannot be.
-    async fn write(&mut self) -> bool {
+    /// Writes to random partitions, sometimes commits an offset, and waits for all
+    /// acknowledgements. Returns `false` if the transaction must abort.
+    async fn write/*>write_records*/(&mut self) -> bool {
         let cx = self.cx();
         let mut keys: BTreeSet<Key> = BTreeSet::new();
         for _ in 0..1 + self.sender.random.below(6) {
@@ -125,7 +133,7 @@ impl Transactor {
             let is_new = keys.insert(key);
             if is_new && !self.within.has_epochs {
                 let producer = self.producer();
-                let add = |to: &Connection| to.add_partition(&producer, cx.partition(key));
+                let add = |connection: &Connection| connection.add_partition(&producer, cx.partition(key));
                 if !goes_on(self.coordinator.insist(add).await) {
                     return false;
                 }
@@ -144,18 +152,20 @@ impl Transactor {
         !self.sender.is_doomed
     }
 
-    /// Commits an offset of the group in the transaction. False if that is over.
+    /// Commits an offset of the group in the transaction. Returns `false` if the transaction has
+    /// timed out.
     async fn commit_offset(&mut self) -> bool {
         let cx = self.cx();
         let producer = self.producer();
         let key = cx.any_key(&mut self.sender.random);
-        let add = |to: &Connection| to.add_offsets(&producer, &self.offsets.group);
+        let add = |connection: &Connection| connection.add_offsets(&producer, &self.offsets.group);
         let is_added = self.within.has_epochs || goes_on(self.coordinator.insist(add).await);
         is_added && goes_on(self.offsets.commit_within(&cx, key, &producer).await)
     }
 
-    /// What to go on with; None if the coordinator has ended the transaction by time.
-    async fn end(&mut self, transaction: Transaction, committed: bool) -> Option<Producer> {
+    /// Commits or aborts the transaction. Returns the producer id and epoch to continue with, or
+    /// `None` if the transaction had timed out.
+    async fn end/*>end_transaction*/(&mut self, transaction: Transaction, committed: bool) -> Option<Producer> {
         let cx = self.cx();
         let end = Action::End {
             transaction,
@@ -163,24 +173,25 @@ impl Transactor {
         };
         let operation = cx.invoke(self.sender.process, end);
         let producer = self.producer();
-        let end = |to: &Connection| to.end_transaction(&producer, committed);
-        let told = self.coordinator.insist(end).await;
-        let outcome = match told {
+        let end = |connection: &Connection| connection.end_transaction(&producer, committed);
+        let result = self.coordinator.insist(end).await;
+        let outcome = match result {
             Ok(_) => Outcome::Done,
-            // Had an earlier attempt gone through, this one would have been told so.
+            // If an earlier attempt had succeeded, the retry would have succeeded too.
             Err(ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_TXN_STATE) => Outcome::Failed,
-            Err(code) => panic!("a transaction does not end: {code}"),
+            Err(code) => panic!("EndTxn failed: {code}"),
         };
         cx.complete(operation, outcome);
-        told.ok()
+        result.ok()
     }
 }
 
-/// False if the coordinator has ended the transaction by time.
-fn goes_on(told: Result<(), ErrorCode>) -> bool {
-    match told {
+/// Returns `true` if a request succeeded, and `false` if the transaction has timed out. Panics on
+/// any other error.
+fn goes_on/*>is_transaction_alive*/(result: Result<(), ErrorCode>) -> bool {
+    match result {
         Ok(()) => true,
         Err(ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH) => false,
-        Err(code) => panic!("a transaction that keeps the rules is told: {code}"),
+        Err(code) => panic!("a transactional producer got an unexpected error: {code}"),
     }
 }

@@ -1,4 +1,4 @@
-//! Deletes records from the front, now and then.
+//! A client that advances the log start of random partitions.
 
 use std::time::Duration;
 
@@ -8,28 +8,29 @@ use corelog_history::{Action, Outcome, Process};
 use super::context::{Context, PATIENCE};
 use super::sessions::Sessions;
 
-pub(in crate::cluster) async fn trim(cx: Context, process: Process, mut random: Random) {
+/// Sends DeleteRecords for random partitions and offsets until the run ends.
+pub(in crate::cluster) async fn trim/*>run_trimmer*/(cx: Context, process: Process, mut random: Random) {
     let mut sessions = Sessions::default();
     while !cx.is_ending() {
         let pause = Duration::from_millis(random.below(3000));
         cx.rt.sleep(pause).await;
         let key = cx.any_key(&mut random);
         if cx.is_compacted(key) {
-            // The broker refuses it.
+            // The broker refuses DeleteRecords for a compacted topic.
             continue;
         }
-        let sent = cx.history.with(|h| h.highest_acknowledged(key));
-        let before = random.below(sent.max(0) as u64 + 1) as i64;
-        let id = cx.invoke(process, Action::Trim { key, before });
+        let acknowledged = cx.history.with(|history| history.highest_acknowledged(key));
+        let before = random.below(acknowledged.max(0) as u64 + 1) as i64;
+        let operation = cx.invoke(process, Action::Trim { key, before });
         let node = cx.pick(key, &mut random);
         let partition = cx.partition(key);
-        let asked = sessions.ask(&cx, &node, |to| {
-            to.delete_records(partition, Offset(before), PATIENCE)
+        let call = sessions.ask(&cx, &node, |connection| {
+            connection.delete_records(partition, Offset(before), PATIENCE)
         });
-        let outcome = match asked.await.map(|answer| answer.told) {
+        let outcome = match call.await.map(|response| response.told) {
             Some(Ok(())) => Outcome::Done,
             _ => Outcome::Unknown,
         };
-        cx.complete(id, outcome);
+        cx.complete(operation, outcome);
     }
 }
