@@ -57,7 +57,7 @@ pub(super) async fn set_replicas(scenario: &Scene, topics: &[Topic], count: usiz
 
 /// Moves a topic's partition to random members, or cancels its move.
 pub(super) async fn reassign(scenario: &Scene, topic: Topic) {
-    operator::reassign(scenario, (topic.name(), 0), &scenario.members(), 1).await;
+    operator::reassign(scenario, topic.name(), 0, &scenario.members(), 1).await;
 }
 
 /// Restarts a node with a random configuration file.
